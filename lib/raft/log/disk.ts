@@ -1,7 +1,8 @@
 import { constants } from 'node:fs'
-import { type FileHandle, mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
+import { type FileHandle, open, readdir, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { LogFailure } from './failure.ts'
+import { createFolder, syncFolder } from './folder.ts'
 
 /**
  * One directory on a disk: the log's only port. `nodeDisk` is the real one; `test/simulation/disk.ts` simulates one with power
@@ -40,13 +41,12 @@ export interface DiskFile {
 const PIECE_BYTES = 256 * 1024
 
 /**
- * The real `Disk`. Creates the directory if it is missing, and makes its name durable in its parent.
+ * The real `Disk`. Creates the directory if it is missing. Take `lockFolder` first.
  *
  * Files are opened with `O_DSYNC`: a durable write then takes one task in the thread pool instead of two, a write and a sync.
  */
 export async function nodeDisk(directory: string): Promise<Disk> {
-  await mkdir(directory, { recursive: true })
-  await syncFolder(join(directory, '..'))
+  await createFolder(directory)
   const path = (name: string): string => join(directory, name)
   return {
     list: () => readdir(directory),
@@ -92,16 +92,6 @@ async function writeFully(handle: FileHandle, offset: number, bytes: Uint8Array)
   while (written < bytes.length) {
     const { bytesWritten } = await handle.write(bytes, written, bytes.length - written, offset + written)
     written += bytesWritten
-  }
-}
-
-/** Opening for reading is enough to sync a directory. */
-async function syncFolder(path: string): Promise<void> {
-  const handle = await open(path, constants.O_RDONLY)
-  try {
-    await handle.sync()
-  } finally {
-    await handle.close()
   }
 }
 

@@ -2,10 +2,11 @@
  * - `LOG_DAMAGED`: durable bytes are not those that were written. The disk was not changed.
  * - `LOG_FOREIGN`: the files belong to another cluster or member, or another version wrote them.
  * - `LOG_MISSING`: the disk is empty, though this member has run before.
+ * - `LOG_IN_USE`: another member is running on this folder.
  * - `LOG_FULL`: the disk has no room. Nothing of the batch counts. The log can be read, and written again when there is room.
  * - `LOG_FAILED`: the disk failed, and its content is unknown. A new process has to read everything again.
  */
-export type LogFailureCode = 'LOG_DAMAGED' | 'LOG_FOREIGN' | 'LOG_MISSING' | 'LOG_FULL' | 'LOG_FAILED'
+export type LogFailureCode = 'LOG_DAMAGED' | 'LOG_FOREIGN' | 'LOG_MISSING' | 'LOG_IN_USE' | 'LOG_FULL' | 'LOG_FAILED'
 
 /** Everything that the log throws on purpose; check `code`. */
 export class LogFailure extends Error {
