@@ -2,10 +2,9 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { PerformanceObserver } from 'node:perf_hooks'
-import type { MemberId } from '../../lib/raft/core/entry.ts'
 import { nodeDisk } from '../../lib/raft/log/disk.ts'
+import { openMember } from '../../lib/raft/node/member.ts'
 import type { RaftNode } from '../../lib/raft/node/node.ts'
-import { openNode } from '../../lib/raft/node/open.ts'
 import { reportToParent } from './child.ts'
 import { encodeAcquire, keyOf, LocksMachine } from './raft-machine.ts'
 
@@ -30,11 +29,11 @@ const CLIENTS = 64
 async function measureStall(directory: string, { records, snapshots }: StallWish): Promise<Stall> {
   const machine = new LocksMachine()
   const spans = new Spans()
-  const node = await openNode({
-    clusterId: 'bench',
-    id: 1 as MemberId,
-    start: 'found',
-    founders: [1 as MemberId],
+  const node = await openMember({
+    name: undefined,
+    defaultName: 'bench',
+    address: 'bench:7420',
+    founding: { timeMs: 0 },
     disk: await nodeDisk(directory),
     machine,
     network: { send: () => undefined },

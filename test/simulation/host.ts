@@ -3,6 +3,7 @@ import type { RaftNode } from '../../lib/raft/node/node.ts'
 import { openNode } from '../../lib/raft/node/open.ts'
 import type { NodeOptions } from '../../lib/raft/node/options.ts'
 import type { PeerMessage, StateMachine } from '../../lib/raft/node/ports.ts'
+import { groupOf } from '../raft/group/records.ts'
 import { type CrashKind, SimulatedDisk } from './disk.ts'
 import { SimulatedMachine } from './machine.ts'
 import { type Profile, TICK_MS } from './profile.ts'
@@ -110,10 +111,9 @@ export class Host {
     const { snapshotEntries, keepEntries, maxApplyPerTurn, maxSessions, sliceBytes, requestTimeoutTicks, turnMs } = profile
     const { electionTicks, maxMessageBytes, maxInflightMessages } = profile
     return {
-      clusterId: 'simulation',
+      group: groupOf(founders.length),
       id: this.id,
       start: this.#start,
-      founders,
       disk: this.disk,
       machine: this.#slowly(this.machine),
       network: { send: (message) => isCurrent() && send(this, message) },

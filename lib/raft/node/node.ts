@@ -6,6 +6,7 @@ import type { Message, MsgSnap, StorageResponse } from '../core/messages.ts'
 import { RaftCore } from '../core/raft-core.ts'
 import type { Ready, Role } from '../core/ready.ts'
 import { type RaftStatus, transferTarget } from '../core/status.ts'
+import type { GroupRecord } from '../group/record.ts'
 import type { RaftLog } from '../log/log.ts'
 import { type AppliedTo, Applier, installSnapshot, isBatch } from './applier.ts'
 import type { Command } from './batch.ts'
@@ -196,6 +197,11 @@ export class RaftNode {
 
   status(): RaftStatus {
     return this.#core.status()
+  }
+
+  /** As of the last applied entry. */
+  get group(): GroupRecord {
+    return this.#state.group
   }
 
   get applied(): AppliedTo {

@@ -1,5 +1,6 @@
 import type { MemberId } from '../core/entry.ts'
 import type { RaftSettings } from '../core/options.ts'
+import type { GroupRecord } from '../group/record.ts'
 import type { Disk } from '../log/disk.ts'
 import type { LogOptions } from '../log/open.ts'
 import type { Loop, MonotonicClock, Network, NodeObserver, RandomSource, StateMachine } from './ports.ts'
@@ -41,16 +42,25 @@ export interface SessionLimits {
   readonly maxAhead: number
 }
 
+/** What a group begins with. */
+export interface FoundingState {
+  /** The log's first index. Default: 1. */
+  readonly index?: number | undefined
+  /** What `snapshot()` of a state machine gave. Default: the initial state. */
+  readonly pieces?: AsyncIterable<Uint8Array> | Iterable<Uint8Array> | undefined
+}
+
 export interface NodeOptions extends Partial<NodeSettings> {
-  readonly clusterId: string
+  /** The record with which this member entered the group. It counts until there is a snapshot. */
+  readonly group: GroupRecord
   readonly id: MemberId
   /**
-   * - `found`: one of the first members, all of which have the same `founders`;
+   * - `found`: one of the first members, all of which have the same `group`;
    * - `join`: a new member of an existing group, which adds it;
    * - `resume`: it has run before. It refuses to start with an empty disk. Use only this one once `openNode` has succeeded.
    */
   readonly start: 'found' | 'join' | 'resume'
-  readonly founders?: readonly MemberId[] | undefined
+  readonly founding?: FoundingState | undefined
   readonly disk: Disk
   readonly network: Network
   readonly loop: Loop

@@ -1,6 +1,7 @@
-import { asBuffer, readWhole, writeWhole } from '../core/encoding.ts'
+import { asBuffer, encodeObject, readWhole, writeWhole } from '../core/encoding.ts'
 import type { LogIndex } from '../core/entry.ts'
 import { invariant } from '../core/invariant.ts'
+import { decodeGroup, type GroupRecord } from '../group/record.ts'
 import { type Command, decodeBatch } from './batch.ts'
 import type { NodeSettings } from './options.ts'
 import type { ApplyMoment, StateMachine } from './ports.ts'
@@ -12,13 +13,20 @@ export class ReplicatedState {
   readonly #machine: StateMachine
   readonly #settings: NodeSettings
   #sessions: Sessions
-  #timeMs = 0
+  #group: GroupRecord
+  #timeMs: number
   #version = FIRST_VERSION
 
-  constructor(machine: StateMachine, settings: NodeSettings) {
+  constructor(machine: StateMachine, settings: NodeSettings, group: GroupRecord) {
+    this.#group = group
+    this.#timeMs = group.foundedAtMs
     this.#machine = machine
     this.#settings = settings
     this.#sessions = new Sessions(settings.sessions)
+  }
+
+  get group(): GroupRecord {
+    return this.#group
   }
 
   /** The cluster time of the last entry. */
@@ -57,12 +65,18 @@ export class ReplicatedState {
     return lengthPrefixed(concatenate(this.#head(), this.#sessions.snapshot(), this.#machine.snapshot()))
   }
 
-  /** time (8), version (4). */
+  /** The first snapshot of a group, around the pieces of a state machine. */
+  async *founding(pieces: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): AsyncGenerator<Uint8Array, void, void> {
+    yield* lengthPrefixed([this.#head(), SEPARATOR])
+    for await (const piece of pieces) yield* lengthPrefixed([piece])
+  }
+
+  /** time (8), version (4), the group's record. */
   #head(): Uint8Array {
     const head = Buffer.alloc(12)
     writeWhole(head, this.#timeMs, 0)
     head.writeUInt32LE(this.#version, 8)
-    return head
+    return Buffer.concat([head, encodeObject(this.#group)])
   }
 
   #readHead(head: Buffer): void {
@@ -71,13 +85,14 @@ export class ReplicatedState {
     if (needed > known) throw new VersionUnknown('The snapshot was taken under', { needed, known })
     this.#timeMs = timeMs
     this.#version = needed
+    this.#group = decodeGroup(head.subarray(12))
   }
 
   /** Without bytes: the state before the first entry. */
   async restore(stream: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<void> {
     const pieces = unprefixed(stream)
     const head = await pieces.next()
-    this.#timeMs = 0
+    this.#timeMs = this.#group.foundedAtMs
     this.#version = FIRST_VERSION
     if (!head.done) this.#readHead(asBuffer(head.value))
     const sessions: Uint8Array[] = []

@@ -9,6 +9,7 @@ import type { ReadOutcome } from '../../../lib/raft/node/reads.ts'
 import { SimulatedDisk } from '../../simulation/disk.ts'
 import { clone } from '../../simulation/network.ts'
 import { Scheduler } from '../../simulation/scheduler.ts'
+import { groupOf } from '../group/records.ts'
 import { NotedMachine } from './noted-machine.ts'
 import { bytes, text } from './text.ts'
 
@@ -82,10 +83,9 @@ export class Cluster {
     const origin = this.scheduler.now - 1000 * id
     openNode({
       ...this.#settings,
-      clusterId: 'tests',
+      group: groupOf(this.#founders.length),
       id: member.id,
       start,
-      founders: this.#founders,
       disk,
       machine,
       version,

@@ -4,6 +4,7 @@ import { type Command, encodeBatch } from '../../../lib/raft/node/batch.ts'
 import { nodeSettings } from '../../../lib/raft/node/options.ts'
 import { ReplicatedState } from '../../../lib/raft/node/state.ts'
 import { VersionUnknown } from '../../../lib/raft/node/versions.ts'
+import { groupOf } from '../group/records.ts'
 import { NotedMachine } from './noted-machine.ts'
 import { bytes, numberIn, text } from './text.ts'
 
@@ -15,7 +16,7 @@ class Given {
   #index = 1
 
   constructor(version = 2) {
-    this.state = new ReplicatedState(this.machine, nodeSettings({ version }))
+    this.state = new ReplicatedState(this.machine, nodeSettings({ version }), groupOf(1))
   }
 
   apply(timeMs: number, commands: readonly Command[], version = 1): readonly string[] {

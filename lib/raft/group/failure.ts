@@ -1,0 +1,42 @@
+/**
+ * - `MEMBER_MISNAMED`: the name that was given is not the folder's.
+ * - `IDENTITY_MISSING`: there is a log, and no file that says whose it is.
+ * - `RESTORE_UNFINISHED`: the folder holds a part of a backup.
+ * - `CLUSTER_EXISTS`: a backup is to be restored into a folder that is in use.
+ */
+export type MemberFailureCode = 'MEMBER_MISNAMED' | 'IDENTITY_MISSING' | 'RESTORE_UNFINISHED' | 'CLUSTER_EXISTS'
+
+/** Why this process can't be a member. The message says what to do; check `code`. */
+export class MemberFailure extends Error {
+  override readonly name = 'MemberFailure'
+  readonly code: MemberFailureCode
+
+  constructor(code: MemberFailureCode, message: string) {
+    super(message)
+    this.code = code
+  }
+}
+
+export const misnamed = (own: string, given: string): MemberFailure =>
+  new MemberFailure(
+    'MEMBER_MISNAMED',
+    `This folder belongs to member ${own}, not to ${given}. Start it as ${own} or without a name, or give ${given} an empty folder.`,
+  )
+
+export const identityMissing = (file: string): MemberFailure =>
+  new MemberFailure(
+    'IDENTITY_MISSING',
+    `This folder has a log, but its file "${file}" is gone. Nothing was changed. Put the file back, or restore a backup into an empty folder.`,
+  )
+
+export const restoreUnfinished = (): MemberFailure =>
+  new MemberFailure(
+    'RESTORE_UNFINISHED',
+    'A backup was being restored into this folder, and that did not finish. Restore it again.',
+  )
+
+export const clusterExists = (clusterId: string): MemberFailure =>
+  new MemberFailure(
+    'CLUSTER_EXISTS',
+    `This folder belongs to cluster ${clusterId} already. Nothing was changed. Restore the backup into an empty folder.`,
+  )
