@@ -25,7 +25,8 @@ const MAY_IMPORT: { readonly [room: string]: readonly string[] } = {
   testing: ['records', 'stores', ...FOUNDATION],
   middleware: ['records', 'stores', 'lease', 'lock', 'idempotency', ...FOUNDATION],
   integrations: ['records', 'stores', 'idempotency', ...FOUNDATION],
-  cli: ['records', 'stores', 'lease', 'lock', 'idempotency', 'integrations', ...FOUNDATION],
+  server: ['raft', 'records', 'stores', 'idempotency', ...FOUNDATION],
+  cli: ['records', 'stores', 'lease', 'lock', 'idempotency', 'integrations', 'server', ...FOUNDATION],
   // The engine knows no locks.
   raft: [],
 }

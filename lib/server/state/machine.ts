@@ -1,0 +1,107 @@
+import { readable } from '../../check.ts'
+import type { ApplyMoment, StateMachine } from '../../raft/node/ports.ts'
+import type { RecordKey } from '../../records/record.ts'
+import { type Random, systemRuntime } from '../../runtime.ts'
+import { decodeRequest, encodeReply } from '../../stores/raft/codec.ts'
+import { decide } from './decision.ts'
+import { type Hash, keyedHash } from './keyed-hash.ts'
+import { markTime, markWrite } from './marks.ts'
+import { type Recovery, recovered } from './recovery.ts'
+import { emptyState, piecesOf, type State, stateOf } from './snapshot.ts'
+import type { Page } from './table.ts'
+
+/** At a restart the cluster's time falls back to the last stamp: by so much a lease, or a record, may outlast its end. */
+const LEASE_STAMP_MS = 1000
+const SWEEP_EVERY_MS = 60_000
+
+export interface RecordMachineOptions {
+  /** After each write of a record. What it throws is dropped: the write has happened, and has to be answered. */
+  readonly changed?: ((key: RecordKey, version: number) => void) | undefined
+  /** For the secret of the hash table. Nothing depends on it but the order of `list`. Default: the system's. */
+  readonly random?: Pick<Random, 'id'> | undefined
+}
+
+/** The transitions of `lib/records/` as Raft's state machine. The end of a lease is no event: the next command finds it ended. */
+export class RecordMachine implements StateMachine {
+  readonly #changed: RecordMachineOptions['changed']
+  readonly #hash: Hash
+  #state: State
+  #sweepAtMs = 0
+
+  constructor({ changed, random = systemRuntime.random }: RecordMachineOptions = {}) {
+    this.#changed = changed
+    this.#hash = keyedHash(random)
+    this.#state = emptyState(this.#hash)
+  }
+
+  /** Records in memory: a purged one counts until it is swept, about a minute later. */
+  get size(): number {
+    return this.#state.table.size
+  }
+
+  /** The memory that keys and records lie in, without the index. */
+  get bytes(): number {
+    return this.#state.table.bytes
+  }
+
+  /** The cluster time before which nothing is granted; 0 if no backup was ever restored. */
+  get grantsFromMs(): number {
+    return this.#state.marks.grantsFromMs
+  }
+
+  /** The encoded record: a view that never changes, and must not be written to. */
+  get(key: RecordKey): Uint8Array | undefined {
+    const { table, marks } = this.#state
+    return table.get(table.find(key), marks.timeMs)
+  }
+
+  /** A page, which may be empty. A record that is there all the while comes once. A cursor is 0, or a `next` of this very object. */
+  list(prefix: string, cursor: number): Page<RecordKey> {
+    return this.#state.table.list(prefix, cursor >>> 0, this.#state.marks.timeMs) as Page<RecordKey>
+  }
+
+  advanceTo(timeMs: number): void {
+    markTime(this.#state.marks, timeMs)
+    if (timeMs >= this.#sweepAtMs && this.#state.table.sweep(timeMs)) this.#sweepAtMs = timeMs + SWEEP_EVERY_MS
+  }
+
+  dueAtMs(): number | undefined {
+    const { timeMs, leasesEndMs } = this.#state.marks
+    const sweepAtMs = this.size > 0 ? Math.max(this.#sweepAtMs, timeMs + 1) : undefined
+    if (leasesEndMs === 0 || timeMs > leasesEndMs) return sweepAtMs
+    return Math.min(timeMs + LEASE_STAMP_MS, sweepAtMs ?? Number.POSITIVE_INFINITY)
+  }
+
+  apply(bytes: Uint8Array, { timeMs, index = 0 }: ApplyMoment & { index?: number }): Uint8Array {
+    const { table, marks } = this.#state
+    markTime(marks, timeMs)
+    const request = readable(() => decodeRequest(bytes))
+    if (!request) return encodeReply({ refused: 'unreadable' })
+    const { command } = request
+    const place = table.find(command.key)
+    const decision = readable(() => decide(request, table.get(place, timeMs), { marks, index }))
+    if (!decision) return encodeReply({ refused: 'unreadable' })
+    const { write, reply } = decision
+    if (write) {
+      table.set(place, write.bytes, write.record.purgeAtMs)
+      markWrite(marks, command, write.record)
+      readable(() => this.#changed?.(command.key, write.record.version))
+    }
+    return encodeReply(reply)
+  }
+
+  snapshot(): Iterable<Uint8Array> {
+    return piecesOf(this.#state)
+  }
+
+  /** Until it has succeeded the old state stays. */
+  async restore(pieces: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<void> {
+    this.#state = await stateOf(pieces, this.#hash)
+    this.#sweepAtMs = 0
+  }
+
+  /** Makes a restored backup fit to found a new cluster. Not for a machine that a node runs. */
+  recover(recovery: Recovery): void {
+    this.#state = { table: this.#state.table, marks: recovered(this.#state.marks, recovery) }
+  }
+}
