@@ -108,7 +108,7 @@ class Load {
   }
 
   begin(): void {
-    for (let client = 0; client < CLIENTS; client++) this.#open(client)
+    for (let client = 0; client < CLIENTS; client++) this.#ask(client, 1)
     this.#look(performance.now())
   }
 
@@ -122,17 +122,11 @@ class Load {
     if (!this.#stopped) setImmediate(() => this.#look(now))
   }
 
-  #open(client: number): void {
-    this.#node.openSession((outcome) => {
-      if (outcome.outcome === 'executed') this.#ask(client, Number(Buffer.from(outcome.reply).readBigUInt64LE(0)), 1)
-    })
-  }
-
-  #ask(client: number, session: number, sequence: number): void {
+  #ask(client: number, sequence: number): void {
     const payload = encodeAcquire(keyOf(Math.floor(Math.random() * this.#records)), `client-${client}-${sequence}`)
-    this.#node.submit({ session, sequence, acknowledged: sequence - 1, payload }, () => {
+    this.#node.submit(payload, () => {
       this.answers++
-      if (!this.#stopped) this.#ask(client, session, sequence + 1)
+      if (!this.#stopped) this.#ask(client, sequence + 1)
     })
   }
 }

@@ -8,7 +8,7 @@ import { MemoryLog } from '../raft/core/memory-log.ts'
 import { CommandOutcomes } from './command-outcomes.ts'
 import { Configurations } from './configurations.ts'
 import { Invariants } from './invariants.ts'
-import { FIRST_PROBE } from './probes.ts'
+import { encodeProbe } from './probes.ts'
 
 const [one, two, three] = [1, 2, 3] as MemberId[] as [MemberId, MemberId, MemberId]
 const founders = [one, two, three]
@@ -74,25 +74,25 @@ describe('a committed entry', () => {
 })
 
 describe('a command that is sent once', () => {
-  const command = { session: FIRST_PROBE, sequence: 1, acknowledged: 0, payload: new Uint8Array(0) }
-  const data = encodeBatch({ version: 1, timeMs: 0, commands: [command] })
+  const probe = 300
+  const data = encodeBatch({ version: 1, timeMs: 0, commands: [encodeProbe(probe)] })
 
   test('may be reported as not executed if it is in no log, or another entry was committed at its index', () => {
-    new CommandOutcomes(() => undefined).told(FIRST_PROBE, 'not-executed')
+    new CommandOutcomes(() => undefined).told(probe, 'not-executed')
     const outcomes = new CommandOutcomes(() => 3)
     outcomes.placed(entry(2, 2, data))
-    expect(() => outcomes.told(FIRST_PROBE, 'not-executed')).not.toThrow()
+    expect(() => outcomes.told(probe, 'not-executed')).not.toThrow()
   })
 
   test('must not be reported as not executed while its entry is in a log', () => {
     const outcomes = new CommandOutcomes(() => undefined)
     outcomes.placed(entry(2, 2, data))
-    expect(() => outcomes.told(FIRST_PROBE, 'not-executed')).toThrow('may still be committed')
+    expect(() => outcomes.told(probe, 'not-executed')).toThrow('may still be committed')
   })
 
   test('must not be executed after it was reported as not executed, nor twice', () => {
     const outcomes = new CommandOutcomes(() => undefined)
-    outcomes.told(FIRST_PROBE, 'not-executed')
+    outcomes.told(probe, 'not-executed')
     expect(() => outcomes.decided(entry(2, 2, data))).toThrow('reported as not executed')
     const others = new CommandOutcomes(() => undefined)
     others.decided(entry(2, 2, data))

@@ -1,6 +1,5 @@
-import { readWhole } from '../../lib/raft/core/encoding.ts'
 import type { RaftNode } from '../../lib/raft/node/node.ts'
-import type { CommandOutcome } from '../../lib/raft/node/proposals.ts'
+import type { CommandOutcome } from '../../lib/raft/node/outcomes.ts'
 import type { Host } from './host.ts'
 import type { Leases } from './leases.ts'
 import type { HistoryOperation } from './linearizability.ts'
@@ -41,21 +40,13 @@ export const LEASE_MS = 150
 /** How long results are kept: short enough that some expire during a run. */
 export const RETAIN_MS = 400
 
-/** A request to a member: a command of the session, or the opening of a new session. */
-interface Request {
-  readonly session: number
-  readonly sequence: number
-  readonly payload: Uint8Array
-}
-
-type Ended = CommandOutcome | { readonly outcome: 'failed' }
+type Ended = CommandOutcome | { readonly outcome: 'failed' | 'unknown' }
 
 /** A client that sends one command at a time, and sends it again if there is no answer. */
 export class Client {
   readonly #name: string
   readonly #world: ClientWorld
   readonly #random: SeededRandom
-  #session = 0
   #sequence = 0
   #owners = 0
   #target: number
@@ -78,17 +69,11 @@ export class Client {
 
   /** Calls `done` with the reply; without one if the outcome is unknown. */
   execute(operation: Operation, done: (reply: Reply | undefined) => void): void {
-    if (this.#session === 0) {
-      this.#open((opened) => (opened ? this.execute(operation, done) : done(undefined)))
-      return
-    }
     const { now: start } = this.#world.scheduler
     this.#sequence++
     this.#pending = { operation, start }
-    const payload = new TextEncoder().encode(JSON.stringify(operation))
-    this.#send({ session: this.#session, sequence: this.#sequence, payload }, (ended) =>
-      this.#ended(operation, { start, ended, done }),
-    )
+    const payload = new TextEncoder().encode(JSON.stringify({ ...operation, id: `${this.#name} ${this.#sequence}` }))
+    this.#send(payload, (ended) => this.#ended(operation, { start, ended, done }))
   }
 
   /** At the end of the run: records the pending command with an unknown outcome. */
@@ -102,24 +87,12 @@ export class Client {
     })
   }
 
-  #open(done: (opened: boolean) => void): void {
-    this.#send({ session: 0, sequence: 0, payload: new Uint8Array(0) }, (ended) => {
-      if (ended.outcome === 'executed') {
-        this.#session = readWhole(Buffer.from(ended.reply), 0)
-        this.#sequence = 0
-      }
-      done(ended.outcome === 'executed')
-    })
-  }
-
   #ended(
     operation: Operation,
     { start, ended, done }: { start: number; ended: Ended; done: (reply: Reply | undefined) => void },
   ): void {
     const { outcome } = ended
     this.#pending = undefined
-    verify(outcome !== 'answered' && outcome !== 'too-far-ahead', () => `${this.#name} gets "${outcome}" for its latest command`)
-    if (outcome === 'session-unknown') this.#session = 0
     const reply = ended.outcome === 'executed' ? (JSON.parse(new TextDecoder().decode(ended.reply)) as Reply) : undefined
     const { now } = this.#world.scheduler
     const end = reply ? now : Number.POSITIVE_INFINITY
@@ -144,7 +117,7 @@ export class Client {
   }
 
   /** Sends the request again until its outcome is known, or the attempts are used up. */
-  #send(request: Request, done: (ended: Ended) => void): void {
+  #send(request: Uint8Array, done: (ended: Ended) => void): void {
     let attempts = 0
     let uncertain = false
     let isOver = false
@@ -161,14 +134,12 @@ export class Client {
       const answer = (outcome: CommandOutcome): void => {
         if (isOver) return
         if (outcome.outcome === 'executed') end(outcome)
-        else if (outcome.outcome === 'session-unknown') end(uncertain || number > 1 ? outcome : { outcome: 'failed' })
         else if (outcome.outcome === 'unknown') uncertain = true
         else if (outcome.outcome === 'not-executed') {
           this.#follow(outcome.lead)
           if (number === attempts)
             this.#world.scheduler.after(5 + this.#random.below(30), () => !isOver && number === attempts && attempt())
         } else end(outcome)
-        if (outcome.outcome === 'session-unknown') this.#session = 0
       }
       if (this.#submit(request, answer)) uncertain = true
       this.#world.scheduler.after(ANSWER_TIMEOUT_MS, () => {
@@ -187,18 +158,17 @@ export class Client {
   }
 
   /** Returns whether the request will arrive again later. */
-  #submit(request: Request, answer: (outcome: CommandOutcome) => void): boolean {
+  #submit(request: Uint8Array, answer: (outcome: CommandOutcome) => void): boolean {
     const { delay, ghosts } = this.#world
-    const command = { ...request, acknowledged: Math.max(0, request.sequence - 1) }
     this.#deliver(delay(), (node) =>
-      node.submit(command, (outcome) => {
+      node.submit(request, (outcome) => {
         const back = delay()
         if (back !== undefined) this.#world.scheduler.after(back, () => answer(outcome))
       }),
     )
     if (!this.#random.happens(ghosts())) return false
     this.#target = this.#random.below(100)
-    this.#deliver(this.#random.fraction() ** 2 * 600, (node) => node.submit(command, () => undefined))
+    this.#deliver(this.#random.fraction() ** 2 * 600, (node) => node.submit(request, () => undefined))
     return true
   }
 

@@ -1,8 +1,8 @@
 import type { Entry } from '../../lib/raft/core/entry.ts'
 import { isBatch } from '../../lib/raft/node/applier.ts'
 import { decodeBatch } from '../../lib/raft/node/batch.ts'
-import type { CommandOutcome } from '../../lib/raft/node/proposals.ts'
-import { FIRST_PROBE } from './probes.ts'
+import type { CommandOutcome } from '../../lib/raft/node/outcomes.ts'
+import { probeIn } from './probes.ts'
 import { verify } from './violation.ts'
 
 interface EntryId {
@@ -64,10 +64,5 @@ export class CommandOutcomes {
   }
 }
 
-function probesIn(entry: Entry): readonly number[] {
-  if (!isBatch(entry)) return NONE
-  const probes = decodeBatch(entry.data).commands.filter(({ session }) => session >= FIRST_PROBE)
-  return probes.length === 0 ? NONE : probes.map(({ session }) => session)
-}
-
-const NONE: readonly number[] = []
+const probesIn = (entry: Entry): readonly number[] =>
+  isBatch(entry) ? decodeBatch(entry.data).commands.flatMap((command) => probeIn(command) ?? []) : []

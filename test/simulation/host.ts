@@ -108,7 +108,7 @@ export class Host {
 
   #options(isCurrent: () => boolean): NodeOptions {
     const { profile, scheduler, founders, send } = this.#world
-    const { snapshotEntries, keepEntries, maxApplyPerTurn, maxSessions, sliceBytes, requestTimeoutTicks, turnMs } = profile
+    const { snapshotEntries, keepEntries, maxApplyPerTurn, sliceBytes, requestTimeoutTicks, turnMs } = profile
     const { electionTicks, maxMessageBytes, maxInflightMessages } = profile
     return {
       group: groupOf(founders.length),
@@ -136,7 +136,6 @@ export class Host {
       snapshotEntries,
       keepEntries,
       maxApplyPerTurn,
-      sessions: { maxSessions, maxAhead: 8 },
       ...this.#world.options(this),
     }
   }

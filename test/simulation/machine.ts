@@ -48,6 +48,7 @@ export class SimulatedMachine implements StateMachine {
   /** A hash of all executed commands, in order. It differs between two members that have executed different commands. */
   digest = 0
   expired = 0
+  #replies: Record<string, string> = {}
   #timeMs = 0
   readonly #release: number
 
@@ -72,8 +73,13 @@ export class SimulatedMachine implements StateMachine {
 
   apply(command: Uint8Array, { timeMs, version }: ApplyMoment): Uint8Array {
     verify(version <= this.#release, () => `release ${this.#release} applies a command by version ${version}`)
+    if (command[0] === 0xff) return command
     const text = new TextDecoder().decode(command)
-    const reply = JSON.stringify(this.#execute(JSON.parse(text) as Operation, timeMs))
+    const { id, ...operation } = JSON.parse(text)
+    const reply = this.#replies[id] ?? JSON.stringify(this.#execute(operation, timeMs))
+    this.#replies[id] = reply
+    const [name, sequence] = id.split(' ')
+    if (sequence > 1) this.#replies[`${name} ${sequence - 1}`] = ''
     this.digest = mix(mix(this.digest, text), `${timeMs}${version}${reply}`)
     return new TextEncoder().encode(reply)
   }
@@ -121,7 +127,7 @@ export class SimulatedMachine implements StateMachine {
   }
 
   snapshot(): Iterable<Uint8Array> {
-    const head = { digest: this.digest, expired: this.expired, timeMs: this.#timeMs }
+    const head = { digest: this.digest, expired: this.expired, timeMs: this.#timeMs, replies: { ...this.#replies } }
     const pieces = [
       head,
       ...[...this.#counters].map((entry) => ({ counter: entry })),
@@ -139,12 +145,13 @@ export class SimulatedMachine implements StateMachine {
     this.expired = 0
     this.#timeMs = 0
     for await (const piece of pieces) {
-      const { digest, expired, timeMs, counter, lock, once } = JSON.parse(new TextDecoder().decode(piece))
+      const { digest, expired, timeMs, replies, counter, lock, once } = JSON.parse(new TextDecoder().decode(piece))
       if (counter) this.#counters.set(counter[0], counter[1])
       else if (lock) this.#locks.set(lock[0], lock[1])
       else if (once) this.#operations.set(once[0], once[1])
       else {
         this.digest = digest
+        this.#replies = replies
         this.expired = expired
         this.#timeMs = timeMs
       }

@@ -167,36 +167,6 @@ export const mutants: readonly Mutant[] = [
     replace: '        this.#full = true',
   },
   {
-    name: 'executes a repeated command again',
-    file: 'raft/node/sessions.ts',
-    find: "if (earlierReply) return { outcome: 'executed', reply: earlierReply }",
-    replace: '',
-  },
-  {
-    name: 'executes a late duplicate of an acknowledged command',
-    file: 'raft/node/sessions.ts',
-    find: "if (sequence <= current.acknowledged) return { outcome: 'answered' }",
-    replace: '',
-  },
-  {
-    name: 'executes a command of an evicted session',
-    file: 'raft/node/sessions.ts',
-    find: "if (!session) return { outcome: 'session-unknown' }",
-    replace: "if (!session) return { outcome: 'executed', reply: execute(payload) }",
-  },
-  {
-    name: 'restores sessions in another order of eviction',
-    file: 'raft/node/sessions.ts',
-    find: 'const sessions = [...this.#byId].map(',
-    replace: 'const sessions = [...this.#byId].reverse().map(',
-  },
-  {
-    name: 'leaves the sessions out of snapshots',
-    file: 'raft/node/state.ts',
-    find: '  yield* sessions\n',
-    replace: '',
-  },
-  {
     name: 'leaves the time out of snapshots',
     file: 'raft/node/state.ts',
     find: 'writeWhole(head, this.#timeMs, 0)',
@@ -205,22 +175,22 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'takes a snapshot of a later state',
     file: 'raft/node/state.ts',
-    find: 'return lengthPrefixed(concatenate(this.#head(), this.#sessions.snapshot(), this.#machine.snapshot()))',
+    find: 'return lengthPrefixed(concatenate(this.#head(), this.#machine.snapshot()))',
     replace:
-      'const now = () => concatenate(this.#head(), this.#sessions.snapshot(), this.#machine.snapshot())\n' +
+      'const now = () => concatenate(this.#head(), this.#machine.snapshot())\n' +
       '    return lengthPrefixed((function* () { yield* now() })())',
   },
   {
     name: 'restarts the cluster time as a new leader',
     file: 'raft/node/node.ts',
-    find: 'if (!this.#canStamp && isBatch(entry)) this.#time.resetTo(this.#state.timeMs)',
+    find: 'if (!this.#office.canStamp && isBatch(entry)) this.#time.resetTo(this.#state.timeMs)',
     replace: '',
   },
   {
     name: 'stamps entries before it knows the last stamp',
     file: 'raft/node/node.ts',
-    find: 'if (isLeader && !this.#canStamp) return',
-    replace: '',
+    find: 'else if (this.#office.canStamp) this.#propose()',
+    replace: 'else this.#propose()',
   },
   {
     name: 'continues its own time when that is ahead of the last stamp',
@@ -231,26 +201,26 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'does not advance the time while it leads',
     file: 'raft/node/cluster-time.ts',
-    find: 'this.#timeMs += Math.min(Math.max(0, now - this.#lastReading), this.#maxStepMs)',
-    replace: 'this.#timeMs += Math.min(Math.max(0, now - this.#lastReading), 0)',
+    find: 'this.#timeMs += Math.min(stepMs * (1 - clockDrift), maxTimeStepMs)',
+    replace: 'this.#timeMs += 0',
   },
   {
     name: 'answers clients with the results of the entry that replaced theirs',
-    file: 'raft/node/proposals.ts',
-    find: 'if (pending.term !== entry.term) {',
-    replace: 'if (pending.term > entry.term + 1e9) {',
+    file: 'raft/node/pending-entries.ts',
+    find: 'if (isOwn) waiter',
+    replace: 'if (answers[i]) waiter',
   },
   {
     name: 'reports commands as not executed when it replaces its own entry',
-    file: 'raft/node/proposals.ts',
-    find: 'if (replaced) this.#reportUnknown(replaced)',
-    replace: "if (replaced) this.#refuse(replaced, 'superseded', NONE)",
+    file: 'raft/node/pending-entries.ts',
+    find: 'of replaced) waiter?.end(UNKNOWN)',
+    replace: "of replaced) waiter?.end(notExecuted('superseded', 0))",
   },
   {
     name: 'reports pending commands as not executed when it gives up on them',
-    file: 'raft/node/proposals.ts',
-    find: 'for (const done of pending.commands) done(UNKNOWN)',
-    replace: "for (const done of pending.commands) done(notExecuted('not-leader', NONE))",
+    file: 'raft/node/pending-entries.ts',
+    find: 'waiter.end(UNKNOWN)',
+    replace: "waiter.end(notExecuted('timed-out', 0))",
   },
   {
     name: 'numbers its reads from 1 after each start',
@@ -345,8 +315,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'applies all entries by the newest transitions that it knows',
     file: 'raft/node/state.ts',
-    find: '{ timeMs, version }, index)',
-    replace: '{ timeMs, version: this.#settings.version }, index)',
+    find: '{ timeMs, version, index }',
+    replace: '{ timeMs, version: this.#settings.version, index }',
   },
   {
     name: 'applies entries of an unknown version',

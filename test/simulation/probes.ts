@@ -1,6 +1,6 @@
 import type { MemberId } from '../../lib/raft/core/entry.ts'
 import type { RaftNode } from '../../lib/raft/node/node.ts'
-import type { CommandOutcome } from '../../lib/raft/node/proposals.ts'
+import type { CommandOutcome } from '../../lib/raft/node/outcomes.ts'
 import type { ReadOutcome } from '../../lib/raft/node/reads.ts'
 import type { Host } from './host.ts'
 import type { Invariants } from './invariants.ts'
@@ -18,8 +18,13 @@ export interface ProbedWorld {
   readonly guard: (work: () => void) => void
 }
 
-/** Higher than the id of any session, so that these commands change nothing and can be recognised in the log. */
-export const FIRST_PROBE: number = 2 ** 40
+/** No request begins with this byte, so these commands change nothing and can be recognised in the log. */
+const MARK = 0xff
+
+export const encodeProbe = (probe: number): Uint8Array => Uint8Array.of(MARK, probe >> 16, probe >> 8, probe)
+
+export const probeIn = (command: Uint8Array): number | undefined =>
+  command[0] === MARK ? command.subarray(1).reduce((probe, byte) => probe * 256 + byte) : undefined
 
 /**
  * Reads and commands that only test whether the members answer truthfully. Each answer is checked at once against the state of the
@@ -28,7 +33,7 @@ export const FIRST_PROBE: number = 2 ** 40
 export class Probes {
   readonly #world: ProbedWorld
   readonly #leads = new Set<string>()
-  #next = FIRST_PROBE
+  #next = 0
 
   constructor(world: ProbedWorld) {
     this.#world = world
@@ -82,10 +87,8 @@ export class Probes {
 
   #command(host: Host | undefined): void {
     const { invariants, guard } = this.#world
-    const session = this.#next++
-    const check = (outcome: CommandOutcome): void => guard(() => invariants.told(session, outcome))
-    host?.call((node) => node.submit({ session, sequence: 1, acknowledged: 0, payload: NOTHING }, check))
+    const probe = this.#next++
+    const check = (outcome: CommandOutcome): void => guard(() => invariants.told(probe, outcome))
+    host?.call((node) => node.submit(encodeProbe(probe), check))
   }
 }
-
-const NOTHING = new Uint8Array(0)

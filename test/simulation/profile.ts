@@ -31,7 +31,6 @@ export interface Profile {
   readonly snapshotEntries: number
   readonly keepEntries: number
   readonly maxApplyPerTurn: number
-  readonly maxSessions: number
   readonly sliceBytes: number
   readonly electionTicks: number
   readonly maxMessageBytes: number
@@ -76,7 +75,6 @@ function general(theme: Theme, random: SeededRandom): Profile {
     snapshotEntries: random.pick([5, 10, 20, 40, 1000]),
     keepEntries: random.pick([0, 0, 3, 15]),
     maxApplyPerTurn: random.pick([1, 3, 100]),
-    maxSessions: random.pick([2, 4, 100, 100]),
     sliceBytes: random.pick([60, 300, 4096]),
     electionTicks: random.pick([4, 8, 8, 12]),
     maxMessageBytes: random.pick([1, 300, 2000, 2000]),

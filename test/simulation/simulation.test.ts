@@ -108,7 +108,6 @@ const FOUND_SOON: readonly string[] = [
   'accepts half of the votes as a majority',
   'answers reads before it has committed in its term',
   'reports pending commands as not executed when it gives up on them',
-  'executes a repeated command again',
   'reports a snapshot as installed before the state is restored',
 ]
 

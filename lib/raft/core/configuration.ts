@@ -80,3 +80,6 @@ function decodeIds(value: unknown): readonly MemberId[] {
 }
 
 const unreadable = (): string => 'the configuration of a snapshot cannot be read'
+
+export const isSoleVoter = ({ voters, votersOutgoing }: Configuration, id: MemberId): boolean =>
+  voters.length === 1 && voters[0] === id && votersOutgoing.length === 0

@@ -108,6 +108,15 @@ export class RaftCore {
     transferLeader(this.#raft, transferee)
   }
 
+  /** `NONE` unless this member leads and is transferring its leadership. */
+  get transferee(): MemberId {
+    return this.#raft.transferee
+  }
+
+  get electionTicks(): number {
+    return this.#raft.settings.electionTicks
+  }
+
   /** For a caller that knows that the leader is gone: this member then votes for another without waiting for a timeout. */
   forgetLeader(): void {
     forgetLeader(this.#raft)

@@ -4,12 +4,13 @@ import { invariant } from '../core/invariant.ts'
 import type { MsgStorageApply, MsgStorageApplyResp } from '../core/messages.ts'
 import type { RaftLog } from '../log/log.ts'
 import type { Durable } from './log-writer.ts'
-import type { NodeObserver } from './ports.ts'
-import type { Answer } from './sessions.ts'
+import type { Answer } from './outcomes.ts'
+import type { MonotonicClock, NodeObserver } from './ports.ts'
 import type { ReplicatedState } from './state.ts'
 
 export interface ApplierPorts {
   readonly state: ReplicatedState
+  readonly clock: MonotonicClock
   readonly observer: NodeObserver
   readonly changeConfiguration: (entry: Entry) => Configuration
   readonly applied: (entry: Entry, answers: readonly Answer[]) => void
@@ -22,7 +23,7 @@ export interface AppliedTo {
   readonly configuration: Configuration
 }
 
-/** Applies committed entries in order, a limited number in each turn of the loop. */
+/** Applies committed entries in order, a limited number and for a limited time in each turn of the loop. */
 export class Applier {
   readonly #ports: ApplierPorts
   #at: AppliedTo
@@ -53,15 +54,15 @@ export class Applier {
     this.#queue.push(work)
   }
 
-  run(maxEntries: number): void {
-    let left = maxEntries
-    while (this.hasWork && left > 0) {
+  /** The clock measures the work: what an entry costs depends on its commands, on what expires, and on the callbacks. */
+  run(maxEntries: number, maxMs: number): void {
+    if (!this.hasWork) return
+    const { clock } = this.#ports
+    const end = clock.monotonic() + maxMs
+    for (let left = maxEntries; this.hasWork && left > 0 && clock.monotonic() < end; left--) {
       const work = this.#queue[0] as MsgStorageApply
-      const entries = work.entries.slice(this.#done, this.#done + left)
-      for (const entry of entries) this.#apply(entry)
-      left -= entries.length
-      this.#done += entries.length
-      if (this.#done < work.entries.length) return
+      this.#apply(work.entries[this.#done++] as Entry)
+      if (this.#done < work.entries.length) continue
       this.#queue.shift()
       this.#done = 0
       for (const response of work.responses) this.#ports.respond(response)

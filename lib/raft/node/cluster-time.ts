@@ -1,18 +1,38 @@
+import type { LogIndex } from '../core/entry.ts'
+import type { NodeSettings } from './options.ts'
+
+/** The cluster time as a leader tells it with a read, in whole milliseconds. */
+export interface ToldTime {
+  /** What this leader would stamp now. No promise for the future: its successor continues from the last stamp. */
+  readonly earliest: number
+  /** No later stamp that is committed, by whichever leader, exceeds this plus the real time until then. */
+  readonly latest: number
+}
+
+type TimeSettings = Pick<NodeSettings, 'maxTimeStepMs' | 'clockDrift'>
+
 /**
  * The time by which leases expire. The leader stamps each batch with it. Wall clocks play no part.
  *
  * Two stamps are never further apart than the real time between them, so no lease ends before its holder expects it. To achieve this,
- * every member continues from the latest stamp that it has applied, by its own monotonic clock. A new leader therefore continues the
- * last one's time instead of restarting every lease. It makes no stamp before it has applied all earlier ones (`RaftNode`).
- * Compare Gray and Cheriton, "Leases" (1989), and the thesis, §6.4.1.
+ * every member continues from the latest stamp that it has applied, a little slower than its own monotonic clock, which may be fast.
+ * A new leader therefore continues the last one's time instead of restarting every lease. It makes no stamp before it has applied all
+ * earlier ones (`Office`). Compare Gray and Cheriton, "Leases" (1989), and the thesis, §6.4.1.
+ *
+ * One member's running time is no bound for another's: it was paused, restarted, or applied the last stamp late, and the other was
+ * not. Only a committed stamp plus all the time since it was made is one, and only its maker knows when that was.
  */
 export class ClusterTime {
-  readonly #maxStepMs: number
+  readonly #settings: TimeSettings
   #timeMs = 0
   #lastReading: number
+  /** For each stamp of this term that is not applied yet: how far it was ahead of `#fastestMs`. */
+  readonly #pending = new Map<LogIndex, number>()
+  /** The same for the last one that is. */
+  #offsetMs = Number.POSITIVE_INFINITY
 
-  constructor(maxStepMs: number, now: number) {
-    this.#maxStepMs = maxStepMs
+  constructor(settings: TimeSettings, now: number) {
+    this.#settings = settings
     this.#lastReading = now
   }
 
@@ -21,13 +41,36 @@ export class ClusterTime {
     return Math.floor(this.#timeMs)
   }
 
+  /** Undefined without a committed stamp of this term. */
+  get told(): ToldTime | undefined {
+    const latest = Math.ceil(this.#fastestMs + this.#offsetMs)
+    return Number.isFinite(latest) ? { earliest: this.ms, latest } : undefined
+  }
+
+  /** Whether it takes a new stamp to tell the time well: in a new term, after a pause, or after long without one. */
+  get isVague(): boolean {
+    return this.#fastestMs + this.#offsetMs - this.#timeMs > this.#settings.maxTimeStepMs
+  }
+
+  get hasPending(): boolean {
+    return this.#pending.size > 0
+  }
+
+  /** No member's time runs faster than this, even if its clock is fast and this one's slow. */
+  get #fastestMs(): number {
+    return this.#lastReading * (1 + this.#settings.clockDrift)
+  }
+
   /**
-   * `now` is a reading of the monotonic clock. The time advances by at most `maxStepMs`: after a pause of this process, holders on the
-   * same machine may have been stopped too, and can still renew their leases. Running slower than real time is always safe.
+   * `now` is a reading of the monotonic clock. The time advances by at most `maxTimeStepMs`: after a pause of this process, holders on
+   * the same machine may have been stopped too, and can still renew their leases. Returns the length of such a pause, or 0.
    */
-  observe(now: number): void {
-    this.#timeMs += Math.min(Math.max(0, now - this.#lastReading), this.#maxStepMs)
+  observe(now: number): number {
+    const { maxTimeStepMs, clockDrift } = this.#settings
+    const stepMs = Math.max(0, now - this.#lastReading)
+    this.#timeMs += Math.min(stepMs * (1 - clockDrift), maxTimeStepMs)
     this.#lastReading = now
+    return stepMs > maxTimeStepMs ? stepMs : 0
   }
 
   /**
@@ -36,5 +79,21 @@ export class ClusterTime {
    */
   resetTo(stampMs: number): void {
     this.#timeMs = stampMs
+  }
+
+  /** The entry at `index` was just proposed with `ms`. */
+  stamped(index: LogIndex): void {
+    this.#pending.set(index, this.#timeMs - this.#fastestMs)
+  }
+
+  committed(index: LogIndex): void {
+    this.#offsetMs = this.#pending.get(index) ?? this.#offsetMs
+    this.#pending.delete(index)
+  }
+
+  /** This member no longer leads: other entries may take the place of its own. */
+  forgetStamps(): void {
+    this.#pending.clear()
+    this.#offsetMs = Number.POSITIVE_INFINITY
   }
 }

@@ -1,22 +1,23 @@
-import { membersOf, type Snapshot } from '../core/configuration.ts'
-import { type Entry, type HardState, type MemberId, NONE, type Term } from '../core/entry.ts'
+import { isSoleVoter, membersOf, type Snapshot } from '../core/configuration.ts'
+import { type Entry, type HardState, type MemberId, NONE } from '../core/entry.ts'
 import type { StableLog } from '../core/log.ts'
 import type { ConfChange } from '../core/membership-change.ts'
 import type { Message, MsgSnap, StorageResponse } from '../core/messages.ts'
 import { RaftCore } from '../core/raft-core.ts'
-import type { Ready, Role } from '../core/ready.ts'
-import { type RaftStatus, transferTarget } from '../core/status.ts'
+import type { Ready } from '../core/ready.ts'
+import type { RaftStatus } from '../core/status.ts'
 import type { GroupRecord } from '../group/record.ts'
 import type { RaftLog } from '../log/log.ts'
+import { Admission } from './admission.ts'
 import { type AppliedTo, Applier, installSnapshot, isBatch } from './applier.ts'
-import type { Command } from './batch.ts'
+import { Callbacks } from './callbacks.ts'
 import { ClusterTime } from './cluster-time.ts'
 import { type Durable, LogWriter } from './log-writer.ts'
+import { Office } from './office.ts'
 import { type NodeOptions, type NodeSettings, nodeSettings } from './options.ts'
+import { type Answer, type ChangeDone, type CommandDone, notExecuted } from './outcomes.ts'
 import type { NodeObserver, PeerMessage } from './ports.ts'
-import { type ChangeDone, type CommandDone, notExecuted, Proposals } from './proposals.ts'
 import { type ReadDone, Reads } from './reads.ts'
-import type { Answer } from './sessions.ts'
 import { SnapshotReceiver, SnapshotSender, SnapshotTaker } from './snapshots.ts'
 import { StableView } from './stable-view.ts'
 import type { ReplicatedState } from './state.ts'
@@ -37,7 +38,7 @@ export interface NodeParts {
  * Commands, messages and ticks only wake the loop; its next turn handles all of them as one batch. Turns go on during a write to the
  * disk. Commands that arrive meanwhile share the next entry, and the protocol's writes are joined into the next write.
  *
- * Callbacks are called during a turn, not during the call that they were passed to, except to refuse. They must not throw.
+ * Callbacks are called during a turn, not during the call that they were passed to, except to refuse. What they throw is reported.
  */
 export class RaftNode {
   readonly id: MemberId
@@ -54,18 +55,17 @@ export class RaftNode {
   readonly #taker: SnapshotTaker
   readonly #sender: SnapshotSender
   readonly #receiver: SnapshotReceiver
-  readonly #proposals: Proposals
+  readonly #admission: Admission
+  readonly #office: Office
+  readonly #callbacks: Callbacks
   readonly #reads: Reads
   readonly #versions: Versions
   /** The data of received snapshots, kept as long as the protocol refers to them. */
   readonly #received = new WeakMap<Snapshot, readonly Uint8Array[]>()
   readonly #stopTicks: () => void
-  #role: Role = 'follower'
-  #lead: MemberId = NONE
-  #term: Term
-  /** Whether this member leads and has applied an entry of its own term. Then it knows the latest stamp, and may make the next. */
-  #canStamp = false
   #tick = 0
+  /** The last tick in which the disk was idle or ended a write. */
+  #diskTick = 0
   #scheduled = false
   #stopped = false
   #wasFull = false
@@ -80,6 +80,7 @@ export class RaftNode {
     this.id = id
     this.#options = options
     this.#settings = settings
+    this.#callbacks = new Callbacks(options.observer)
     this.#log = log
     this.#state = state
     this.durable = new StableView(log)
@@ -93,12 +94,13 @@ export class RaftNode {
       fraction: () => random.fraction(),
       asyncStorageWrites: true,
     })
-    this.#time = new ClusterTime(settings.maxTimeStepMs, clock.monotonic())
+    this.#time = new ClusterTime(settings, clock.monotonic())
     this.#time.resetTo(state.timeMs)
-    this.#term = hardState.term
+    this.#office = new Office(this.#core, hardState.term)
     this.#applier = new Applier(
       {
         state,
+        clock,
         observer: this.#observer,
         changeConfiguration: (entry) => this.#core.applyConfChange(entry),
         applied: (entry, answers) => this.#onApplied(entry, answers),
@@ -110,6 +112,7 @@ export class RaftNode {
       log,
       install: (snapshot, follows) => this.#install(snapshot, follows),
       written: ({ responses }) => {
+        this.#diskTick = this.#tick
         for (const response of responses) this.#deliver(response)
       },
       changed: () => this.#wake(),
@@ -128,7 +131,7 @@ export class RaftNode {
       settings,
       complete: (message, pieces) => this.#receiveSnapshot(message, pieces),
     })
-    this.#proposals = new Proposals(settings.maxPendingCommands)
+    this.#admission = new Admission({ core: this.#core, clock, settings, lead: () => (this.#stopped ? NONE : this.#office.hint) })
     this.#reads = new Reads(random.fraction())
     this.#versions = new Versions({ id, network, newest: settings.version, askTicks: settings.versionTicks })
     this.#stopTicks = loop.every(settings.tickMs, () => this.#onTick())
@@ -136,44 +139,30 @@ export class RaftNode {
   }
 
   get #observer(): NodeObserver {
-    return this.#options.observer ?? NO_OBSERVER
+    return this.#callbacks.observer
   }
 
   /** Executes `command` once it is committed. Only the leader accepts commands; other members name the leader. */
-  submit(command: Command, done: CommandDone): void {
-    if (this.#stopped) {
-      done(notExecuted('not-leader', NONE))
-      return
-    }
-    if (this.#writer.isFull) {
-      done(notExecuted('overloaded', this.#lead))
-      return
-    }
-    this.#proposals.add(command, done)
+  submit(command: Uint8Array, done: CommandDone, timeoutMs?: number): void {
+    const answer = this.#callbacks.safe(done)
+    if (this.#stopped) answer(notExecuted('not-leader', NONE))
+    else if (this.#writer.isFull) answer(notExecuted('disk-full', this.#office.hint))
+    else this.#admission.add(command, answer, timeoutMs)
     this.#wake()
-  }
-
-  /** Opens a session: the reply to the command is its id, eight bytes, little-endian. */
-  openSession(done: CommandDone): void {
-    this.submit({ session: 0, sequence: 0, acknowledged: 0, payload: NO_PAYLOAD }, done)
   }
 
   /** On any member. `done` may read the state machine during its call. */
   read(done: ReadDone): void {
-    if (this.#stopped) {
-      done(notExecuted('not-leader', NONE))
-      return
-    }
-    this.#reads.add(done)
+    const answer = this.#callbacks.safe(done)
+    if (this.#stopped) answer(notExecuted('not-leader', NONE))
+    else this.#reads.add(answer)
     this.#wake()
   }
 
   changeMembers(change: ConfChange, done: ChangeDone): void {
-    if (this.#stopped) {
-      done(notExecuted('not-leader', NONE))
-      return
-    }
-    this.#guard(() => this.#proposals.proposeChange(this.#core, change, { deadline: this.#deadline(), done }))
+    const answer = this.#callbacks.safe(done)
+    if (this.#stopped) answer(notExecuted('not-leader', NONE))
+    else this.#guard(() => this.#admission.proposeChange(change, answer))
     this.#wake()
   }
 
@@ -229,7 +218,7 @@ export class RaftNode {
     this.#stopTicks()
     this.#writer.stop()
     this.#sender.dropAll()
-    this.#proposals.stop()
+    this.#admission.stop()
     this.#reads.stop()
   }
 
@@ -257,76 +246,90 @@ export class RaftNode {
     })
   }
 
-  #deadline(): number {
-    return this.#tick + this.#settings.requestTimeoutTicks
+  #readClock(): void {
+    const pausedMs = this.#time.observe(this.#options.clock.monotonic())
+    if (pausedMs > 0) this.#observer.paused?.(pausedMs)
+  }
+
+  /** False while the disk is full, or a write has taken longer than an election timeout. */
+  get #canWrite(): boolean {
+    return !this.#writer.isFull && this.#tick - this.#diskTick <= this.#core.electionTicks
   }
 
   #onTick(): void {
     if (this.#stopped) return
     this.#tick++
+    if (!this.#writer.isBusy) this.#diskTick = this.#tick
     this.#guard(() => {
-      this.#time.observe(this.#options.clock.monotonic())
+      this.#readClock()
       // A member that can't write can't vote for itself either, so it starts no election.
-      if (!this.#writer.isFull || this.#role === 'leader') this.#core.tick()
+      if (!this.#writer.isFull || this.#office.role === 'leader') this.#core.tick()
       this.#sender.tick()
-      if (this.#canStamp) this.#versions.tick(this.#leadership)
-      this.#proposals.expire(this.#tick)
-      this.#reads.expire(this.#tick, this.#lead)
+      if (this.#office.canStamp) this.#versions.tick(this.#leadership)
+      if (!this.#canWrite) this.#office.handOver()
+      this.#admission.expire()
+      this.#reads.expire(this.#tick, this.#office.hint)
       this.#handleFullDisk()
     })
     this.#wake()
   }
 
-  /** While the disk is full, a leader transfers its leadership, and the queued commands are refused. Reads are still answered. */
+  /** While the disk is full, the queued commands are refused. Reads are still answered. */
   #handleFullDisk(): void {
     const { isFull } = this.#writer
     if (isFull !== this.#wasFull) this.#observer.full?.(isFull)
     this.#wasFull = isFull
     if (!isFull) return
-    this.#proposals.refuseQueued('overloaded', this.#lead)
-    const to = this.#role === 'leader' ? transferTarget(this.#core.status()) : undefined
-    if (to !== undefined) this.#core.transferLeader(to)
+    this.#admission.refuseQueued('disk-full')
     this.#writer.retry()
   }
 
   #turn(): void {
-    this.#time.observe(this.#options.clock.monotonic())
+    this.#readClock()
+    // A sole voter has nobody to wait for.
+    const isAboutToLead = this.#office.role !== 'leader' && this.#canWrite && isSoleVoter(this.#applier.at.configuration, this.id)
+    if (isAboutToLead && this.#office.role === 'follower') this.#core.campaign()
     // First, since this member may have been elected after the last turn, and then may not stamp yet.
     this.#handleReadys()
-    this.#propose()
-    this.#reads.request(this.#core, { deadline: this.#deadline(), lead: this.#lead })
+    if (this.#office.role === 'leader' || !isAboutToLead) this.#request()
     this.#handleReadys()
-    this.#applier.run(this.#settings.maxApplyPerTurn)
+    this.#applier.run(this.#settings.maxApplyPerTurn, this.#settings.maxApplyMs)
     this.#handleReadys()
     if (this.#applier.hasWork) this.#wake()
     if (this.#applier.isPaused) return
-    this.#reads.serve(this.#applier.at.index, this.#state.timeMs)
+    const awaitsStamp = this.#office.role === 'leader' && this.#time.isVague && this.#canWrite
+    if (!awaitsStamp) this.#reads.serve(this.#applier.at.index, this.#time.told)
     if (!this.#writer.isInstalling) this.#taker.takeIfDue({ ...this.#applier.at, pieces: () => this.#state.snapshot() })
   }
 
-  /** Proposes all queued commands. During a write the leader waits for more of them, until there are enough for an entry. */
+  /** Passes what the clients ask for to the protocol. */
+  #request(): void {
+    if (this.#office.role !== 'leader' || this.#core.transferee !== NONE) this.#admission.refuseQueued('not-leader')
+    else if (this.#office.canStamp) this.#propose()
+    this.#reads.request(this.#core, { deadline: this.#tick + this.#settings.requestTimeoutTicks, lead: this.#office.hint })
+  }
+
+  /** One entry in a turn. During a write the leader waits for more commands, until there are enough for an entry. */
   #propose(): void {
-    const { maxBatchBytes } = this.#settings
-    const isLeader = this.#role === 'leader'
-    if (isLeader && !this.#canStamp) return
-    if (isLeader && this.#writer.isBusy && this.#proposals.queuedBytes < maxBatchBytes) return
-    if (!this.#proposals.hasQueued && !(isLeader && (this.#isTimeDue() || this.#versions.isDue(this.#leadership)))) return
+    if (this.#writer.isBusy && !(this.#admission.hasFullBatch && this.#canWrite)) return
+    if (!this.#admission.hasQueued && !this.#isTimeDue() && !this.#versions.isDue(this.#leadership)) return
     const version = this.#versions.next(this.#leadership)
-    const stamp = { timeMs: this.#time.ms, version, maxBatchBytes, deadline: this.#deadline() }
-    if (this.#proposals.hasQueued) this.#proposals.propose(this.#core, stamp)
-    else this.#proposals.proposeTime(this.#core, stamp)
+    const index = this.#admission.propose({ timeMs: this.#time.ms, version })
+    if (this.#admission.hasQueued) this.#wake()
+    if (index === undefined) return
+    this.#time.stamped(index)
     this.#versions.stamped(version)
   }
 
   get #leadership(): Leadership {
-    return { term: this.#term, members: () => membersOf(this.#applier.at.configuration), inForce: this.#state.version }
+    return { term: this.#office.term, members: () => membersOf(this.#applier.at.configuration), inForce: this.#state.version }
   }
 
-  /** Whether something is due to expire and no pending entry will advance the time. */
+  /** Whether something is due to expire, or the time can't be told well, and no pending entry will advance the time. */
   #isTimeDue(): boolean {
-    if (this.#applier.isPaused || this.#proposals.hasPending) return false
+    if (this.#applier.isPaused || this.#time.hasPending) return false
     const dueAtMs = this.#state.dueAtMs
-    return dueAtMs !== undefined && dueAtMs <= this.#time.ms
+    return this.#time.isVague || (dueAtMs !== undefined && dueAtMs <= this.#time.ms)
   }
 
   #handleReadys(): void {
@@ -335,11 +338,11 @@ export class RaftNode {
 
   /** As `Ready` states it for asynchronous storage. */
   #handleReady(ready: Ready): void {
-    if (ready.hardState && ready.hardState.term !== this.#term) {
-      this.#term = ready.hardState.term
-      this.#canStamp = false
+    if (this.#office.follow(ready)) {
+      this.#sender.dropAll()
+      this.#time.forgetStamps()
+      this.#reads.leaderChanged(this.#office.hint)
     }
-    if (ready.softState) this.#changeRole(ready.softState.role, ready.softState.lead)
     for (const message of ready.messages) this.#send(message)
     if (ready.storageAppend) this.#writer.enqueue(ready.storageAppend)
     if (ready.storageApply) this.#applier.enqueue(ready.storageApply)
@@ -347,17 +350,10 @@ export class RaftNode {
   }
 
   #onApplied(entry: Entry, answers: readonly Answer[]): void {
-    if (!this.#canStamp && isBatch(entry)) this.#time.resetTo(this.#state.timeMs)
-    if (this.#role === 'leader' && entry.term === this.#term) this.#canStamp = true
-    this.#proposals.applied(entry, answers, this.#lead)
-  }
-
-  #changeRole(role: Role, lead: MemberId): void {
-    if (this.#role === 'leader' && role !== 'leader') this.#sender.dropAll()
-    if (role !== this.#role || lead !== this.#lead) this.#reads.leaderChanged(lead)
-    if (role !== 'leader') this.#canStamp = false
-    this.#role = role
-    this.#lead = lead
+    if (!this.#office.canStamp && isBatch(entry)) this.#time.resetTo(this.#state.timeMs)
+    this.#time.committed(entry.index)
+    this.#office.applied(entry)
+    this.#admission.applied(entry, answers)
   }
 
   #send(message: Message): void {
@@ -381,9 +377,6 @@ export class RaftNode {
     const pieces = this.#received.get(snapshot)
     await installSnapshot({ log: this.#log, applier: this.#applier, pieces }, snapshot, follows)
     this.#time.resetTo(this.#state.timeMs)
-    this.#proposals.snapshotInstalled(snapshot.index)
+    this.#admission.snapshotInstalled(snapshot.index)
   }
 }
-
-const NO_OBSERVER: NodeObserver = Object.freeze({})
-const NO_PAYLOAD = new Uint8Array(0)

@@ -8,12 +8,17 @@ import { FIRST_VERSION } from './versions.ts'
 
 export interface NodeSettings {
   readonly tickMs: number
-  /** Commands without an answer. Further ones are answered `overloaded`. */
+  /** Commands without an answer, and their bytes. Further ones are answered `overloaded`. */
   readonly maxPendingCommands: number
+  readonly maxPendingBytes: number
+  /** Commands in one entry. An entry is applied in one turn of the loop. */
+  readonly maxBatchCommands: number
   /** Bytes of the commands in one entry. */
   readonly maxBatchBytes: number
-  /** After this many ticks without an answer, the outcome of a command is reported as unknown. */
+  /** How long after its arrival a request is answered at the latest, unless it has a timeout of its own. */
   readonly requestTimeoutTicks: number
+  /** After applying for this long, a turn of the loop begins no further entry. */
+  readonly maxApplyMs: number
   /** Entries applied in one turn of the loop, so that messages are handled in between. */
   readonly maxApplyPerTurn: number
   /** Entries between two snapshots. */
@@ -28,18 +33,12 @@ export interface NodeSettings {
   readonly maxSnapshotBytes: number
   /** The most that cluster time advances at one reading of the clock, so that a pause does not make everything expire at once. */
   readonly maxTimeStepMs: number
+  /** How much faster or slower than real time a member's monotonic clock may run, as a fraction. */
+  readonly clockDrift: number
   /** The newest version of the transitions in this release. It is in force once all members know it (`Versions`). */
   readonly version: number
   /** Ticks between two questions for a member's version. */
   readonly versionTicks: number
-  readonly sessions: SessionLimits
-}
-
-export interface SessionLimits {
-  /** Beyond it, the least recently used session is evicted. */
-  readonly maxSessions: number
-  /** How many commands of a session may follow the last one whose answer the client has acknowledged. */
-  readonly maxAhead: number
 }
 
 /** What a group begins with. */
@@ -75,8 +74,11 @@ export interface NodeOptions extends Partial<NodeSettings> {
 const DEFAULTS: NodeSettings = {
   tickMs: 50,
   maxPendingCommands: 100_000,
+  maxPendingBytes: 32 * 1024 * 1024,
+  maxBatchCommands: 256,
   maxBatchBytes: 256 * 1024,
   requestTimeoutTicks: 100,
+  maxApplyMs: 2,
   maxApplyPerTurn: 256,
   snapshotEntries: 50_000,
   keepEntries: 5_000,
@@ -84,9 +86,9 @@ const DEFAULTS: NodeSettings = {
   maxPartAttempts: 10,
   maxSnapshotBytes: 1024 * 1024 * 1024,
   maxTimeStepMs: 1_000,
+  clockDrift: 0.001,
   version: FIRST_VERSION,
   versionTicks: 10,
-  sessions: { maxSessions: 10_000, maxAhead: 1_024 },
 }
 
 /** Options that are `undefined` get their default. */

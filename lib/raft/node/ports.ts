@@ -76,7 +76,8 @@ export interface RandomSource {
 
 /**
  * The replicated state machine. It must be deterministic: its state depends only on the commands, their order and their time, so that
- * it is the same on every member and after every replay. It must not throw: that would stop the member.
+ * it is the same on every member and after every replay. Only `apply` may throw: that command has then failed, and must have
+ * changed nothing.
  */
 export interface StateMachine {
   /** The cluster time advances, never backwards. Called before the commands of each batch. Everything that is due expires now. */
@@ -95,11 +96,17 @@ export interface ApplyMoment {
   readonly timeMs: number
   /** The version of the transitions in force at this entry. It may be older than the newest one of this release. */
   readonly version: number
+  /** Of the entry, which several commands may share. */
+  readonly index: LogIndex
 }
 
 /** Called for events inside the node, in their order. For health checks and tests. */
 export interface NodeObserver {
   applied?(entry: Entry): void
+  /** This process did not run for `ms`, longer than `maxTimeStepMs`. */
+  paused?(ms: number): void
+  /** A client's callback or a method of this observer threw. The member goes on. */
+  callbackFailed?(error: unknown): void
   restored?(index: LogIndex): void
   snapshotTaken?(index: LogIndex): void
   /** The disk became full, or has room again. */

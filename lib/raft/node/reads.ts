@@ -1,10 +1,13 @@
 import { type LogIndex, type MemberId, NONE } from '../core/entry.ts'
 import type { RaftCore } from '../core/raft-core.ts'
 import type { ReadState } from '../core/ready.ts'
-import { type NotExecuted, notExecuted } from './proposals.ts'
+import type { ToldTime } from './cluster-time.ts'
+import { type NotExecuted, notExecuted } from './outcomes.ts'
 
-/** `ready`: during this call, the state contains everything that was acknowledged before the read was requested. */
-export type ReadOutcome = { readonly outcome: 'ready'; readonly index: LogIndex; readonly timeMs: number } | NotExecuted
+/** `ready`: during this call, the state contains everything that was acknowledged before the read was requested. Only a leader tells the time. */
+export type ReadOutcome =
+  | { readonly outcome: 'ready'; readonly index: LogIndex; readonly time: ToldTime | undefined }
+  | NotExecuted
 
 export type ReadDone = (outcome: ReadOutcome) => void
 
@@ -55,12 +58,12 @@ export class Reads {
   }
 
   /** The state machine has applied everything up to `applied`. */
-  serve(applied: LogIndex, timeMs: number): void {
+  serve(applied: LogIndex, time: ToldTime | undefined): void {
     const isDue = ({ index }: PendingReads): boolean => index !== undefined && index <= applied
     const due = this.#pending.filter(isDue)
     if (due.length === 0) return
     this.#pending = this.#pending.filter((reads) => !isDue(reads))
-    for (const { waiting } of due) for (const done of waiting) done({ outcome: 'ready', index: applied, timeMs })
+    for (const { waiting } of due) for (const done of waiting) done({ outcome: 'ready', index: applied, time })
   }
 
   /** The old leader may never answer. Reads that have their index can still be served. */

@@ -2,17 +2,16 @@ import { asBuffer, encodeObject, readWhole, writeWhole } from '../core/encoding.
 import type { LogIndex } from '../core/entry.ts'
 import { invariant } from '../core/invariant.ts'
 import { decodeGroup, type GroupRecord } from '../group/record.ts'
-import { type Command, decodeBatch } from './batch.ts'
+import { decodeBatch } from './batch.ts'
 import type { NodeSettings } from './options.ts'
+import type { Answer } from './outcomes.ts'
 import type { ApplyMoment, StateMachine } from './ports.ts'
-import { type Answer, Sessions } from './sessions.ts'
 import { assertVersionKnown, FIRST_VERSION, VersionUnknown } from './versions.ts'
 
-/** The state that every member rebuilds from the log: the state machine's, the clients' sessions, the time and the version. */
+/** The state that every member rebuilds from the log: the state machine's, the time and the version. */
 export class ReplicatedState {
   readonly #machine: StateMachine
   readonly #settings: NodeSettings
-  #sessions: Sessions
   #group: GroupRecord
   #timeMs: number
   #version = FIRST_VERSION
@@ -22,7 +21,6 @@ export class ReplicatedState {
     this.#timeMs = group.foundedAtMs
     this.#machine = machine
     this.#settings = settings
-    this.#sessions = new Sessions(settings.sessions)
   }
 
   get group(): GroupRecord {
@@ -52,22 +50,27 @@ export class ReplicatedState {
     this.#timeMs = timeMs
     this.#version = version
     this.#machine.advanceTo(timeMs)
-    return commands.map((command) => this.#answer(command, { timeMs, version }, index))
+    const moment = { timeMs, version, index }
+    return commands.map((command) => this.#answer(command, moment))
   }
 
-  #answer(command: Command, moment: ApplyMoment, index: LogIndex): Answer {
-    if (command.session === 0) return { outcome: 'executed', reply: this.#sessions.open(index) }
-    return this.#sessions.answer(command, (payload) => this.#machine.apply(payload, moment))
+  #answer(command: Uint8Array, moment: ApplyMoment): Answer {
+    try {
+      return { outcome: 'executed', reply: this.#machine.apply(command, moment), index: moment.index, timeMs: moment.timeMs }
+    } catch (error) {
+      // The command is in the log for good: to stop here would stop every member, and again at each start.
+      return { outcome: 'failed', error }
+    }
   }
 
   /** The state as of this call. The pieces are encoded one at a time. */
   snapshot(): Iterable<Uint8Array> {
-    return lengthPrefixed(concatenate(this.#head(), this.#sessions.snapshot(), this.#machine.snapshot()))
+    return lengthPrefixed(concatenate(this.#head(), this.#machine.snapshot()))
   }
 
   /** The first snapshot of a group, around the pieces of a state machine. */
   async *founding(pieces: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): AsyncGenerator<Uint8Array, void, void> {
-    yield* lengthPrefixed([this.#head(), SEPARATOR])
+    yield* lengthPrefixed([this.#head()])
     for await (const piece of pieces) yield* lengthPrefixed([piece])
   }
 
@@ -95,27 +98,14 @@ export class ReplicatedState {
     this.#timeMs = this.#group.foundedAtMs
     this.#version = FIRST_VERSION
     if (!head.done) this.#readHead(asBuffer(head.value))
-    const sessions: Uint8Array[] = []
-    for (let next = await pieces.next(); !next.done && next.value.length > 0; next = await pieces.next())
-      sessions.push(next.value)
-    this.#sessions = Sessions.restore(this.#settings.sessions, sessions)
     await this.#machine.restore(pieces)
   }
 }
 
-/** An empty piece separates the sessions, which are never empty, from the state machine's pieces. */
-function* concatenate(
-  head: Uint8Array,
-  sessions: Iterable<Uint8Array>,
-  machine: Iterable<Uint8Array>,
-): Generator<Uint8Array, void, void> {
+function* concatenate(head: Uint8Array, machine: Iterable<Uint8Array>): Generator<Uint8Array, void, void> {
   yield head
-  yield* sessions
-  yield SEPARATOR
   yield* machine
 }
-
-const SEPARATOR = new Uint8Array(0)
 
 /** The log stores a snapshot as one stream of bytes and splits it anywhere. The lengths restore the pieces. */
 function* lengthPrefixed(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void, void> {

@@ -16,12 +16,14 @@ const entry = (index: number, kind: Entry['kind'] = 'normal', data = bytes('x'))
 class Given {
   readonly journal: string[] = []
   readonly applier: Applier
+  #now = 0
   restoring = Promise.resolve()
 
   constructor() {
     const state = {
       apply: (_: Uint8Array, index: LogIndex) => {
         this.journal.push(`apply ${index}`)
+        this.#now += 3
         return []
       },
       restore: () => this.restoring,
@@ -30,6 +32,7 @@ class Given {
       {
         state: state as unknown as ReplicatedState,
         observer: {},
+        clock: { monotonic: () => this.#now },
         changeConfiguration: ({ index }) => {
           this.journal.push(`change ${index}`)
           return { ...NO_MEMBERS, voters: [] }
@@ -50,7 +53,7 @@ describe('the applier', () => {
   test('applies entries in order, answers each one after applying it, and tells the protocol last', () => {
     const given = new Given()
     given.enqueue(entry(2), entry(3))
-    given.applier.run(10)
+    given.applier.run(10, 100)
     expect(given.journal).toEqual(['apply 2', 'answer 2', 'apply 3', 'answer 3', 'respond'])
     expect(given.applier.at.index).toBe(3)
   })
@@ -59,18 +62,25 @@ describe('the applier', () => {
     const given = new Given()
     given.enqueue(entry(2), entry(3), entry(4))
     given.enqueue(entry(5))
-    given.applier.run(2)
+    given.applier.run(2, 100)
     expect(given.applier.at.index).toBe(3)
     expect(given.journal).not.toContain('respond')
-    given.applier.run(2)
+    given.applier.run(2, 100)
     expect(given.applier.at.index).toBe(5)
     expect(given.applier.hasWork).toBe(false)
+  })
+
+  test('R8 begins no further entry when the time of the turn is used up', () => {
+    const given = new Given()
+    given.enqueue(entry(2), entry(3), entry(4))
+    given.applier.run(10, 5)
+    expect(given.applier.at.index).toBe(3)
   })
 
   test('passes neither no-ops nor configuration changes to the state machine', () => {
     const given = new Given()
     given.enqueue(entry(2, 'normal', NO_DATA), entry(3, 'conf-change-v2'))
-    given.applier.run(10)
+    given.applier.run(10, 100)
     expect(given.journal).toEqual(['answer 2', 'change 3', 'answer 3', 'respond'])
   })
 
@@ -82,11 +92,11 @@ describe('the applier', () => {
     })
     const restored = given.applier.restore({ index: 3 as LogIndex, configuration: NO_MEMBERS }, [])
     given.enqueue(entry(2), entry(3), entry(4))
-    given.applier.run(10)
+    given.applier.run(10, 100)
     expect(given.journal).toEqual([])
     done()
     await restored
-    given.applier.run(10)
+    given.applier.run(10, 100)
     expect(given.journal).toEqual(['apply 4', 'answer 4', 'respond'])
   })
 })

@@ -1,10 +1,9 @@
-import { readWhole } from '../../../lib/raft/core/encoding.ts'
 import type { LogIndex, MemberId } from '../../../lib/raft/core/entry.ts'
 import type { RaftNode } from '../../../lib/raft/node/node.ts'
 import { openNode } from '../../../lib/raft/node/open.ts'
 import type { NodeSettings } from '../../../lib/raft/node/options.ts'
-import type { PeerMessage } from '../../../lib/raft/node/ports.ts'
-import type { CommandOutcome } from '../../../lib/raft/node/proposals.ts'
+import type { CommandOutcome } from '../../../lib/raft/node/outcomes.ts'
+import type { NodeObserver, PeerMessage } from '../../../lib/raft/node/ports.ts'
 import type { ReadOutcome } from '../../../lib/raft/node/reads.ts'
 import { SimulatedDisk } from '../../simulation/disk.ts'
 import { clone } from '../../simulation/network.ts'
@@ -26,6 +25,9 @@ interface Member {
   failure: unknown
   life: number
   pausedUntil: number
+  diskMs: number
+  clockRate: number
+  readonly observer: NodeObserver
 }
 
 /** The outcome of a request; undefined until it is known. */
@@ -72,12 +74,27 @@ export class Cluster {
 
   /** Starts its process, with what is on its disk. */
   start(id: number, { start = 'resume', version = 1 }: { start?: 'found' | 'join' | 'resume'; version?: number } = {}): void {
-    const turn = (): Promise<void> => new Promise((resolve) => this.#later(member, DISK_MS, resolve))
+    const turn = (): Promise<void> => new Promise((resolve) => this.#later(member, member.diskMs, resolve))
     const before = this.#members.get(id)
     const disk = before?.disk.crash('power', id, { turn }) ?? new SimulatedDisk({ turn })
     const machine = new NotedMachine()
     const life = (before?.life ?? 0) + 1
-    const member: Member = { id: id as MemberId, disk, machine, node: undefined, failure: undefined, life, pausedUntil: 0 }
+    const member: Member = {
+      id: id as MemberId,
+      disk,
+      machine,
+      node: undefined,
+      failure: undefined,
+      life,
+      pausedUntil: 0,
+      diskMs: DISK_MS,
+      clockRate: 1,
+      observer: {
+        applied: ({ index }) => this.journal.push(`${id} applies ${index}`),
+        paused: () => this.journal.push(`${id} was paused`),
+        callbackFailed: (error) => this.journal.push(`${id} reports ${String(error)}`),
+      },
+    }
     this.#members.set(id, member)
     this.#watchWrites(member)
     const origin = this.scheduler.now - 1000 * id
@@ -91,12 +108,12 @@ export class Cluster {
       version,
       network: { send: (message) => this.#send(member, message) },
       loop: { soon: (work) => this.#later(member, 0, work), every: (ms, work) => this.#every(member, ms, work) },
-      clock: { monotonic: () => this.scheduler.now - origin },
+      clock: { monotonic: () => (this.scheduler.now - origin) * member.clockRate },
       // Member 1 starts an election first, then 2, and so on.
       random: { fraction: () => (id - 1) / 10 },
       tickMs: TICK_MS,
       log: { segmentBytes: 32 * 1024 },
-      observer: { applied: ({ index }) => this.journal.push(`${id} applies ${index}`) },
+      observer: member.observer,
     }).then(
       (node) => {
         member.node = node
@@ -199,13 +216,13 @@ export class Cluster {
     return lead() as number
   }
 
-  submit(id: number, session: number, command: { readonly sequence: number; readonly name: string }): Asked<CommandOutcome> {
-    const { sequence, name } = command
+  submit(id: number, command: string | Uint8Array, timeoutMs?: number): Asked<CommandOutcome> {
     const asked: Asked<CommandOutcome> = { outcome: undefined }
-    this.node(id).submit({ session, sequence, acknowledged: sequence - 1, payload: bytes(name) }, (outcome) => {
+    const done = (outcome: CommandOutcome): void => {
       asked.outcome = outcome
-      this.journal.push(`${id} answers ${name}`)
-    })
+      if (typeof command === 'string') this.journal.push(`${id} answers ${command}`)
+    }
+    this.node(id).submit(typeof command === 'string' ? bytes(command) : command, done, timeoutMs)
     return asked
   }
 
@@ -217,19 +234,10 @@ export class Cluster {
     return asked
   }
 
-  async open(id: number): Promise<number> {
-    let session: number | undefined
-    this.node(id).openSession((outcome) => {
-      if (outcome.outcome === 'executed') session = readWhole(Buffer.from(outcome.reply), 0)
-    })
-    await this.until('a session', () => session !== undefined)
-    return session as number
-  }
-
   /** Waits for the reply to a command. */
-  async execute(id: number, session: number, command: { readonly sequence: number; readonly name: string }): Promise<string> {
-    const asked = this.submit(id, session, command)
-    await this.until(`an answer to ${command.name}`, () => asked.outcome !== undefined)
+  async execute(id: number, command: string): Promise<string> {
+    const asked = this.submit(id, command)
+    await this.until(`an answer to ${command}`, () => asked.outcome !== undefined)
     const { outcome } = asked
     return outcome?.outcome === 'executed' ? text(outcome.reply) : `${outcome?.outcome}`
   }
@@ -237,4 +245,16 @@ export class Cluster {
   appliedBy(id: number): LogIndex {
     return this.node(id).applied.index
   }
+}
+
+/** Three members, and their leader. */
+export async function threeMembers(settings: Partial<NodeSettings> = {}): Promise<{
+  readonly cluster: Cluster
+  readonly lead: number
+  readonly followers: readonly number[]
+}> {
+  const cluster = await Cluster.found(3, settings)
+  const lead = await cluster.leader()
+  await cluster.run(60)
+  return { cluster, lead, followers: [1, 2, 3].filter((id) => id !== lead) }
 }

@@ -1,27 +1,13 @@
 import { describe, expect, test } from 'vitest'
 import type { MemberId } from '../../../lib/raft/core/entry.ts'
 import { VersionUnknown } from '../../../lib/raft/node/versions.ts'
-import { Cluster } from './cluster.ts'
-
-/** Three members, their leader, and an open session. */
-async function threeMembers(settings: Parameters<typeof Cluster.found>[1] = {}): Promise<{
-  readonly cluster: Cluster
-  readonly lead: number
-  readonly followers: readonly number[]
-  readonly session: number
-}> {
-  const cluster = await Cluster.found(3, settings)
-  const lead = await cluster.leader()
-  const session = await cluster.open(lead)
-  await cluster.run(50)
-  return { cluster, lead, followers: [1, 2, 3].filter((id) => id !== lead), session }
-}
+import { Cluster, threeMembers } from './cluster.ts'
 
 describe('everything is persisted before it is sent, and sent before a client is answered', () => {
   test('a command is on the disks of a majority before its client is answered', async () => {
-    const { cluster, lead, followers, session } = await threeMembers()
+    const { cluster, lead, followers } = await threeMembers()
     cluster.journal.length = 0
-    await cluster.execute(lead, session, { sequence: 1, name: 'x' })
+    await cluster.execute(lead, 'x')
     const { journal } = cluster
     const at = (what: string): number => journal.indexOf(what)
     const [first] = followers as [number, number]
@@ -44,10 +30,10 @@ describe('everything is persisted before it is sent, and sent before a client is
   })
 
   test('group commit: a hundred commands at once are one entry, and one write on each disk', async () => {
-    const { cluster, lead, session } = await threeMembers()
+    const { cluster, lead } = await threeMembers()
     cluster.journal.length = 0
     const before = cluster.appliedBy(lead)
-    const asked = Array.from({ length: 100 }, (_, i) => cluster.submit(lead, session, { sequence: 1 + i, name: `c${i}` }))
+    const asked = Array.from({ length: 100 }, (_, i) => cluster.submit(lead, `c${i}`))
     await cluster.until('all answers', () => asked.every(({ outcome }) => outcome !== undefined))
     expect(asked.map(({ outcome }) => outcome?.outcome)).toEqual(Array(100).fill('executed'))
     expect(cluster.appliedBy(lead)).toBe(before + 1)
@@ -56,11 +42,11 @@ describe('everything is persisted before it is sent, and sent before a client is
   })
 
   test('commands that arrive during a write share the next entry', async () => {
-    const { cluster, lead, session } = await threeMembers()
+    const { cluster, lead } = await threeMembers()
     const before = cluster.appliedBy(lead)
-    const first = cluster.submit(lead, session, { sequence: 1, name: 'first' })
+    const first = cluster.submit(lead, 'first')
     await cluster.run(0.5)
-    const later = ['b', 'c', 'd'].map((name, i) => cluster.submit(lead, session, { sequence: 2 + i, name }))
+    const later = ['b', 'c', 'd'].map((name) => cluster.submit(lead, name))
     await cluster.until('all answers', () => [first, ...later].every(({ outcome }) => outcome !== undefined))
     expect(cluster.appliedBy(lead)).toBe(before + 2)
   })
@@ -68,9 +54,9 @@ describe('everything is persisted before it is sent, and sent before a client is
 
 describe('clients', () => {
   test('a follower executes nothing and names the leader', async () => {
-    const { cluster, lead, followers, session } = await threeMembers()
+    const { cluster, lead, followers } = await threeMembers()
     for (const id of followers) {
-      const asked = cluster.submit(id, session, { sequence: 1, name: 'x' })
+      const asked = cluster.submit(id, 'x')
       await cluster.run(20)
       expect(asked.outcome).toEqual({ outcome: 'not-executed', reason: 'not-leader', lead })
     }
@@ -78,58 +64,43 @@ describe('clients', () => {
   })
 
   test('an overloaded leader refuses commands without executing them', async () => {
-    const { cluster, lead, session } = await threeMembers({ maxPendingCommands: 2 })
-    const asked = ['a', 'b', 'c'].map((name, i) => cluster.submit(lead, session, { sequence: 1 + i, name }))
+    const { cluster, lead } = await threeMembers({ maxPendingCommands: 2 })
+    const asked = ['a', 'b', 'c'].map((name) => cluster.submit(lead, name))
     expect(asked[2]?.outcome).toMatchObject({ outcome: 'not-executed', reason: 'overloaded' })
     await cluster.run(100)
     expect(cluster.machine(lead).executed).toEqual(['a', 'b'])
   })
 
-  test('an unknown outcome is reported as unknown; sending the command again to the next leader tells it', async () => {
-    const { cluster, lead, followers, session } = await threeMembers({ requestTimeoutTicks: 30 })
-    const asked = cluster.submit(lead, session, { sequence: 1, name: 'x' })
+  test('an unknown outcome is reported as unknown: the next leader may execute the command', async () => {
+    const { cluster, lead, followers } = await threeMembers({ requestTimeoutTicks: 30 })
+    const asked = cluster.submit(lead, 'x')
     // The others have the entry before the leader is cut off, but their responses don't reach it.
     await cluster.run(3.5)
     cluster.isolate(lead)
     const next = await cluster.leader(followers)
     await cluster.until('the old leader gives up', () => asked.outcome !== undefined)
     expect(asked.outcome).toEqual({ outcome: 'unknown' })
-    expect(await cluster.execute(next, session, { sequence: 1, name: 'x' })).toBe('1:x')
     expect(cluster.machine(next).executed).toEqual(['x'])
   })
 
   test('an entry that another leader replaced was not executed, and the old leader says so when it learns it', async () => {
-    const { cluster, lead, followers, session } = await threeMembers({ requestTimeoutTicks: 1000 })
+    const { cluster, lead, followers } = await threeMembers({ requestTimeoutTicks: 1000 })
     cluster.isolate(lead)
-    const asked = cluster.submit(lead, session, { sequence: 1, name: 'lost' })
+    const asked = cluster.submit(lead, 'lost')
     const next = await cluster.leader(followers)
-    await cluster.execute(next, session, { sequence: 1, name: 'kept' })
+    await cluster.execute(next, 'kept')
     cluster.heal()
     await cluster.until('an answer', () => asked.outcome !== undefined)
     expect(asked.outcome).toEqual({ outcome: 'not-executed', reason: 'superseded', lead: next })
     await cluster.run(200)
     expect(cluster.machine(lead).executed).toEqual(['kept'])
   })
-
-  test('a command that is sent again after a failover, or after a restart from a snapshot, is answered from its session', async () => {
-    const { cluster, lead, followers, session } = await threeMembers({ snapshotEntries: 3, keepEntries: 0 })
-    for (let sequence = 1; sequence <= 12; sequence++) await cluster.execute(lead, session, { sequence, name: `c${sequence}` })
-    await cluster.run(100)
-    cluster.start(lead)
-    const next = await cluster.leader(followers)
-    expect(await cluster.execute(next, session, { sequence: 12, name: 'c12' })).toBe('12:c12')
-    await cluster.run(300)
-    cluster.isolate(next)
-    const third = await cluster.leader([1, 2, 3].filter((id) => id !== next))
-    expect(await cluster.execute(third, session, { sequence: 12, name: 'c12' })).toBe('12:c12')
-    expect(cluster.machine(third).executed).toHaveLength(12)
-  })
 })
 
 describe('reads', () => {
   test('a hundred reads in one turn share one round of heartbeats, write nothing, and see what was acknowledged before', async () => {
-    const { cluster, lead, session } = await threeMembers()
-    await cluster.execute(lead, session, { sequence: 1, name: 'x' })
+    const { cluster, lead } = await threeMembers()
+    await cluster.execute(lead, 'x')
     await cluster.run(50)
     cluster.sent.length = 0
     cluster.journal.length = 0
@@ -142,8 +113,8 @@ describe('reads', () => {
   })
 
   test('a follower serves a read after it has applied everything that the leader had acknowledged', async () => {
-    const { cluster, lead, followers, session } = await threeMembers()
-    await cluster.execute(lead, session, { sequence: 1, name: 'x' })
+    const { cluster, lead, followers } = await threeMembers()
+    await cluster.execute(lead, 'x')
     const [follower] = followers as [number]
     let seen: readonly string[] | undefined
     cluster.node(follower).read(() => {
@@ -165,15 +136,15 @@ describe('reads', () => {
 
 describe('cluster time', () => {
   test('a new leader continues the time of the last one: no lease starts again, and none ends early', async () => {
-    const { cluster, lead, followers, session } = await threeMembers()
+    const { cluster, lead, followers } = await threeMembers()
     await cluster.run(4000)
-    await cluster.execute(lead, session, { sequence: 1, name: 'x' })
+    await cluster.execute(lead, 'x')
     const [stamp, at] = [cluster.machine(lead).times.at(-1) as number, cluster.scheduler.now]
     // The other members' time continues from when they apply the stamp.
     await cluster.run(100)
     cluster.isolate(lead)
     const next = await cluster.leader(followers)
-    await cluster.execute(next, session, { sequence: 2, name: 'y' })
+    await cluster.execute(next, 'y')
     const passed = cluster.scheduler.now - at
     const stamps = cluster.machine(next).times
     expect(stamps.at(-1)).toBeGreaterThan(stamp)
@@ -184,12 +155,11 @@ describe('cluster time', () => {
   test('a leader that was stopped for a minute advances the time by one limited step', async () => {
     const cluster = await Cluster.found(1, { maxTimeStepMs: 500 })
     const lead = await cluster.leader()
-    const session = await cluster.open(lead)
-    await cluster.execute(lead, session, { sequence: 1, name: 'x' })
+    await cluster.execute(lead, 'x')
     const stamp = cluster.machine(lead).times.at(-1) as number
     cluster.pause(lead, 60_000)
     await cluster.run(60_000)
-    await cluster.execute(lead, session, { sequence: 2, name: 'y' })
+    await cluster.execute(lead, 'y')
     const step = (cluster.machine(lead).times.at(-1) as number) - stamp
     expect(step).toBeGreaterThanOrEqual(500)
     expect(step).toBeLessThan(600)
@@ -197,13 +167,13 @@ describe('cluster time', () => {
 
   test('a restart does not set it back', async () => {
     const cluster = await Cluster.found(1)
-    const session = await cluster.open(await cluster.leader())
+    await cluster.leader()
     await cluster.run(5000)
-    await cluster.execute(1, session, { sequence: 1, name: 'x' })
+    await cluster.execute(1, 'x')
     const stamp = cluster.machine(1).times.at(-1) as number
     cluster.start(1)
     await cluster.leader()
-    await cluster.execute(1, session, { sequence: 2, name: 'y' })
+    await cluster.execute(1, 'y')
     expect(cluster.machine(1).times.at(-1)).toBeGreaterThanOrEqual(stamp)
   })
 
@@ -222,16 +192,15 @@ describe('the version of the transitions', () => {
   const inForce = (cluster: Cluster): readonly number[] => [1, 2, 3].map((id) => cluster.node(id).version)
 
   test('members are upgraded one by one; all use the newer version once the last one has it, and not before', async () => {
-    const { cluster, session } = await threeMembers()
-    let sequence = 0
+    const { cluster } = await threeMembers()
     for (const id of [3, 2, 1]) {
       expect(inForce(cluster)).toEqual([1, 1, 1])
       cluster.start(id, { version: 2 })
       await cluster.run(1000)
-      await cluster.execute(await cluster.leader(), session, { sequence: ++sequence, name: `after ${id}` })
+      await cluster.execute(await cluster.leader(), `after ${id}`)
     }
     await cluster.until('the switch', () => inForce(cluster).every((version) => version === 2))
-    await cluster.execute(await cluster.leader(), session, { sequence: ++sequence, name: 'last' })
+    await cluster.execute(await cluster.leader(), 'last')
     await cluster.run(100)
     for (const id of [1, 2, 3]) {
       const executed = cluster.machine(id).notes.filter((note) => note.startsWith('last') || note.startsWith('after'))
@@ -278,8 +247,8 @@ describe('the version of the transitions', () => {
 
   test('with a snapshot of the newer version on its disk it does not start', async () => {
     const cluster = await upgraded({ snapshotEntries: 1, keepEntries: 0 })
-    const session = await cluster.open(await cluster.leader())
-    await cluster.execute(await cluster.leader(), session, { sequence: 1, name: 'x' })
+    await cluster.leader()
+    await cluster.execute(await cluster.leader(), 'x')
     await cluster.run(500)
     cluster.start(1, { version: 1 })
     await cluster.until('its refusal', () => cluster.member(1).failure !== undefined)
@@ -300,15 +269,15 @@ describe('the version of the transitions', () => {
 
 describe("a member that can't continue", () => {
   test('stops when its disk fails, answers the waiting clients, and accepts nothing more', async () => {
-    const { cluster, lead, session } = await threeMembers()
+    const { cluster, lead } = await threeMembers()
     const node = cluster.node(lead)
     cluster.member(lead).disk.fail({ operation: 'write', code: 'EIO' })
-    const asked = cluster.submit(lead, session, { sequence: 1, name: 'x' })
+    const asked = cluster.submit(lead, 'x')
     await cluster.until('its end', () => cluster.member(lead).failure !== undefined)
     expect(cluster.member(lead).failure).toMatchObject({ code: 'LOG_FAILED' })
     expect(asked.outcome).toEqual({ outcome: 'unknown' })
     let heard: unknown
-    node.submit({ session, sequence: 2, acknowledged: 1, payload: new Uint8Array(0) }, (outcome) => {
+    node.submit(new Uint8Array(0), (outcome) => {
       heard = outcome
     })
     expect(heard).toEqual({ outcome: 'not-executed', reason: 'not-leader', lead: 0 })

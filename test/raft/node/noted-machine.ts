@@ -1,7 +1,7 @@
 import type { ApplyMoment, StateMachine } from '../../../lib/raft/node/ports.ts'
 import { bytes, text } from './text.ts'
 
-/** Records all calls. The reply to a command is its number and the command itself. */
+/** Records all calls. The reply to a command is its number and the command itself; at "poison" it throws. */
 export class NotedMachine implements StateMachine {
   notes: string[] = []
   executed: string[] = []
@@ -21,6 +21,7 @@ export class NotedMachine implements StateMachine {
 
   apply(command: Uint8Array, { timeMs, version }: ApplyMoment): Uint8Array {
     const name = text(command)
+    if (name === 'poison') throw new Error('unreadable')
     this.notes.push(`${name} at ${timeMs} by ${version}`)
     this.executed.push(name)
     return bytes(`${this.executed.length}:${name}`)

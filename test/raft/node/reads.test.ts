@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest'
 import type { LogIndex, MemberId } from '../../../lib/raft/core/entry.ts'
 import type { RaftCore } from '../../../lib/raft/core/raft-core.ts'
 import { type ReadOutcome, Reads } from '../../../lib/raft/node/reads.ts'
+import { exactly } from '../../../lib/records/time.ts'
 
 const LEAD = 7 as MemberId
 const REQUEST = { deadline: 100, lead: LEAD }
@@ -30,7 +31,7 @@ function given(
 }
 
 const index = (value: number): LogIndex => value as LogIndex
-const ready = (at: number, timeMs: number): ReadOutcome => ({ outcome: 'ready', index: index(at), timeMs })
+const ready = (at: number, timeMs: number): ReadOutcome => ({ outcome: 'ready', index: index(at), time: exactly(timeMs) })
 
 describe('reads without a write (thesis §6.4)', () => {
   test('a thousand reads in one turn share one request', () => {
@@ -39,7 +40,7 @@ describe('reads without a write (thesis §6.4)', () => {
     reads.request(core, REQUEST)
     expect(questions).toHaveLength(1)
     reads.handleReadState({ context: questions[0] as number, index: index(5) })
-    reads.serve(index(5), 40)
+    reads.serve(index(5), exactly(40))
     expect(heard).toHaveLength(1000)
     expect(new Set(heard.map(({ outcome }) => outcome))).toEqual(new Set(['ready']))
   })
@@ -48,12 +49,12 @@ describe('reads without a write (thesis §6.4)', () => {
     const { reads, questions, heard, core, add } = given()
     add(1)
     reads.request(core, REQUEST)
-    reads.serve(index(9), 40)
+    reads.serve(index(9), exactly(40))
     expect(heard).toEqual([])
     reads.handleReadState({ context: questions[0] as number, index: index(10) })
-    reads.serve(index(9), 40)
+    reads.serve(index(9), exactly(40))
     expect(heard).toEqual([])
-    reads.serve(index(11), 44)
+    reads.serve(index(11), exactly(44))
     expect(heard).toEqual([ready(11, 44)])
   })
 
@@ -65,7 +66,7 @@ describe('reads without a write (thesis §6.4)', () => {
       reads.request(core, REQUEST)
     }
     after.reads.handleReadState({ context: before.questions[0] as number, index: index(1) })
-    after.reads.serve(index(1), 0)
+    after.reads.serve(index(1), exactly(0))
     expect(after.heard).toEqual([])
   })
 
@@ -86,7 +87,7 @@ describe('reads without a write (thesis §6.4)', () => {
     reads.handleReadState({ context: questions[0] as number, index: index(3) })
     reads.leaderChanged(LEAD)
     expect(heard).toEqual([{ outcome: 'not-executed', reason: 'not-leader', lead: LEAD }])
-    reads.serve(index(3), 1)
+    reads.serve(index(3), exactly(1))
     expect(heard.at(-1)).toEqual(ready(3, 1))
   })
 

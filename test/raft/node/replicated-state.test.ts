@@ -1,14 +1,12 @@
 import { describe, expect, test } from 'vitest'
 import type { LogIndex } from '../../../lib/raft/core/entry.ts'
-import { type Command, encodeBatch } from '../../../lib/raft/node/batch.ts'
+import { encodeBatch } from '../../../lib/raft/node/batch.ts'
 import { nodeSettings } from '../../../lib/raft/node/options.ts'
 import { ReplicatedState } from '../../../lib/raft/node/state.ts'
 import { VersionUnknown } from '../../../lib/raft/node/versions.ts'
 import { groupOf } from '../group/records.ts'
 import { NotedMachine } from './noted-machine.ts'
-import { bytes, numberIn, text } from './text.ts'
-
-const OPEN: Command = { session: 0, sequence: 0, acknowledged: 0, payload: new Uint8Array(0) }
+import { bytes, text } from './text.ts'
 
 class Given {
   readonly machine = new NotedMachine()
@@ -19,30 +17,17 @@ class Given {
     this.state = new ReplicatedState(this.machine, nodeSettings({ version }), groupOf(1))
   }
 
-  apply(timeMs: number, commands: readonly Command[], version = 1): readonly string[] {
-    const answers = this.state.apply(encodeBatch({ version, timeMs, commands }), ++this.#index as LogIndex)
+  apply(timeMs: number, commands: readonly string[], version = 1): readonly string[] {
+    const answers = this.state.apply(encodeBatch({ version, timeMs, commands: commands.map(bytes) }), ++this.#index as LogIndex)
     return answers.map((answer) => (answer.outcome === 'executed' ? text(answer.reply) : answer.outcome))
   }
-
-  open(): number {
-    const [answer] = this.state.apply(encodeBatch({ version: 1, timeMs: 0, commands: [OPEN] }), ++this.#index as LogIndex)
-    return answer?.outcome === 'executed' ? numberIn(answer.reply) : Number.NaN
-  }
 }
-
-const command = (session: number, sequence: number, payload: string): Command => ({
-  session,
-  sequence,
-  acknowledged: sequence - 1,
-  payload: bytes(payload),
-})
 
 describe('the replicated state', () => {
   test('all commands of a batch have the same time; what is due expires before the first one', () => {
     const given = new Given()
-    const id = given.open()
-    given.apply(40, [command(id, 1, 'a'), command(id, 2, 'b')])
-    expect(given.machine.notes.slice(1)).toEqual(['advance to 40', 'a at 40 by 1', 'b at 40 by 1'])
+    given.apply(40, ['a', 'b'])
+    expect(given.machine.notes).toEqual(['advance to 40', 'a at 40 by 1', 'b at 40 by 1'])
   })
 
   test('an entry without commands only tells the time', () => {
@@ -58,31 +43,27 @@ describe('the replicated state', () => {
     expect(() => given.apply(69, [])).toThrow('cluster time goes back from 70 to 69')
   })
 
-  test('a snapshot contains time, version, sessions and state machine as of the moment it was requested', async () => {
+  test('a snapshot contains time, version and state machine as of the moment it was requested', async () => {
     const given = new Given()
-    const id = given.open()
-    given.apply(40, [command(id, 1, 'a')], 2)
+    given.apply(40, ['a'], 2)
     const pieces = given.state.snapshot()
-    given.apply(50, [command(id, 2, 'b')], 2)
+    given.apply(50, ['b'], 2)
     const other = new Given()
     await other.state.restore(cutInto(3, pieces))
     expect([other.state.timeMs, other.state.version]).toEqual([40, 2])
-    expect(other.machine.executed).toEqual(['a'])
-    expect(other.apply(60, [command(id, 1, 'a')], 2)).toEqual(['1:a'])
     expect(other.machine.executed).toEqual(['a'])
   })
 
   test('each entry is applied by the version that it carries, even if this release has a newer one', () => {
     const given = new Given()
-    const id = given.open()
-    given.apply(1, [command(id, 1, 'a')], 1)
-    given.apply(2, [command(id, 2, 'b')], 2)
+    given.apply(1, ['a'], 1)
+    given.apply(2, ['b'], 2)
     expect(given.machine.notes.filter((note) => note.includes(' by '))).toEqual(['a at 1 by 1', 'b at 2 by 2'])
   })
 
   test('an entry of an unknown version is refused before any of it is applied, and the message says how to upgrade', () => {
     const given = new Given(1)
-    const apply = (): unknown => given.apply(70, [OPEN], 2)
+    const apply = (): unknown => given.apply(70, ['a'], 2)
     expect(apply).toThrow(VersionUnknown)
     expect(apply).toThrow(/version 2 .* up to version 1\. It has skipped nothing.*Upgrade this member/)
     expect(given.machine.notes).toEqual([])
