@@ -72,7 +72,7 @@ export class RecordMachine implements StateMachine {
     return Math.min(timeMs + LEASE_STAMP_MS, sweepAtMs ?? Number.POSITIVE_INFINITY)
   }
 
-  apply(bytes: Uint8Array, { timeMs, index = 0 }: ApplyMoment & { index?: number }): Uint8Array {
+  apply(bytes: Uint8Array, { timeMs, index }: ApplyMoment): Uint8Array {
     const { table, marks } = this.#state
     markTime(marks, timeMs)
     const request = readable(() => decodeRequest(bytes))
