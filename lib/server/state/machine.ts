@@ -4,7 +4,7 @@ import type { RecordKey } from '../../records/record.ts'
 import { type Random, systemRuntime } from '../../runtime.ts'
 import { decodeRequest, encodeReply } from '../../stores/raft/codec.ts'
 import { decide } from './decision.ts'
-import { type Hash, keyedHash } from './keyed-hash.ts'
+import { HASHES, type Hash, keyedHash } from './keyed-hash.ts'
 import { markTime, markWrite } from './marks.ts'
 import { type Recovery, recovered } from './recovery.ts'
 import { emptyState, piecesOf, type State, stateOf } from './snapshot.ts'
@@ -13,6 +13,8 @@ import type { Page } from './table.ts'
 /** At a restart the cluster's time falls back to the last stamp: by so much a lease, or a record, may outlast its end. */
 const LEASE_STAMP_MS = 1000
 const SWEEP_EVERY_MS = 60_000
+/** What a safe integer has room for beside a hash. */
+const ORDERS = 2 ** 21
 
 export interface RecordMachineOptions {
   /** After each write of a record. What it throws is dropped: the write has happened, and has to be answered. */
@@ -55,9 +57,15 @@ export class RecordMachine implements StateMachine {
     return table.get(table.find(key), marks.timeMs)
   }
 
-  /** A page, which may be empty. A record that is there all the while comes once. A cursor is 0, or a `next` of this very object. */
+  /**
+   * A page, which may be empty. From the cursor 0 on, a record that is there all the while comes once. Each process has an order of its
+   * own, and its cursors say so: with another's the listing begins anew, rather than leave records out.
+   */
   list(prefix: string, cursor: number): Page<RecordKey> {
-    return this.#state.table.list(prefix, cursor >>> 0, this.#state.marks.timeMs) as Page<RecordKey>
+    const order = (this.#hash(new Uint8Array(), 0, 0) % ORDERS) * HASHES
+    const least = cursor >= order && cursor < order + HASHES ? cursor - order : 0
+    const { records, next } = this.#state.table.list(prefix, least, this.#state.marks.timeMs) as Page<RecordKey>
+    return { records, next: next === undefined ? undefined : order + next }
   }
 
   advanceTo(timeMs: number): void {

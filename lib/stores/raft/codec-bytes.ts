@@ -17,9 +17,15 @@ export class Writer {
   /** A safe integer from 0, in LEB128. */
   varint(value: number): void {
     const buffer = this.#room(8)
-    let rest = value
-    for (; rest > 127; rest = Math.floor(rest / 128)) buffer[this.#at++] = (rest & 127) | 128
-    buffer[this.#at++] = rest
+    let at = this.#at
+    // In two halves, because shifts know 32 bits only.
+    let low = value & 0xfffffff
+    for (let high = (value / 2 ** 28) | 0; low > 127 || high > 0; high >>= 7) {
+      buffer[at++] = low | 128
+      low = (low >> 7) | ((high & 127) << 21)
+    }
+    buffer[at] = low
+    this.#at = at + 1
   }
 
   double(value: number): void {

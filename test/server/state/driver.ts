@@ -1,4 +1,5 @@
 import fc from 'fast-check'
+import type { LogIndex } from '../../../lib/raft/core/entry.ts'
 import type { Command, CommandType, Reply } from '../../../lib/records/command.ts'
 import type { AlonceRecord, Fence, RecordKey } from '../../../lib/records/record.ts'
 import { RecordMachine, type RecordMachineOptions } from '../../../lib/server/state/machine.ts'
@@ -55,7 +56,7 @@ export class Driver {
 
   apply(bytes: Uint8Array): Reply | Refused {
     this.pass(0)
-    return decodeReply(this.machine.apply(bytes, { timeMs: this.timeMs, version: 1, index: ++this.index }))
+    return decodeReply(this.machine.apply(bytes, { timeMs: this.timeMs, version: 1, index: ++this.index as LogIndex }))
   }
 
   send(command: Command, more?: Partial<Request>): Reply | Refused {

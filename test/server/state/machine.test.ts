@@ -86,3 +86,12 @@ test('a snapshot keeps its format; one that is cut, or newer, is refused and the
   await driver.machine.restore([])
   expect(driver.read(LOCK)).toBeUndefined()
 })
+
+test('a listing goes on by its cursor, and begins anew after a restart', async () => {
+  const driver = new Driver()
+  for (let at = 0; at < 1200; at++) driver.grant(acquire('a', { key: `lock/${at}` }))
+  const { records, next = 0 } = driver.machine.list('lock/', 0)
+  expect(records.length + driver.machine.list('lock/', next).records.length).toBe(1200)
+  const { machine } = await driver.copy()
+  expect(machine.list('lock/11', next)).toEqual(machine.list('lock/11', 0))
+})
