@@ -327,7 +327,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'leaves the version out of snapshots',
     file: 'raft/node/state.ts',
-    find: 'head.writeUInt32LE(this.#version, 8)',
-    replace: 'head.writeUInt32LE(FIRST_VERSION, 8)',
+    find: 'encodeObject(this.#group)',
+    replace: 'encodeObject({ ...this.#group, version: 1 })',
   },
 ]

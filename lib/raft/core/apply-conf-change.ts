@@ -52,8 +52,8 @@ function probeNewMembers(raft: RaftState): void {
 }
 
 /**
- * Leaves a joint configuration with `autoLeave` as soon as it is in force. Called after every application, because the proposal
- * is dropped during a leadership transfer. Then the next leader makes it, or this one if the transfer fails.
+ * Leaves a joint configuration with `autoLeave` as soon as it is in force. The proposal is dropped during a leadership
+ * transfer. Then the next leader makes it, or this one when it gives the transfer up: an idle group applies nothing more.
  */
 export function leaveJointIfDue(raft: RaftState): void {
   const { configuration } = raft.members

@@ -10,6 +10,8 @@ export interface RaftStatus extends HardState, SoftState {
   readonly applied: LogIndex
   readonly lastIndex: LogIndex
   readonly configuration: Configuration
+  /** A leader accepts no configuration change before it has applied this entry. */
+  readonly pendingConfIndex: LogIndex
   /** `NONE` unless this member leads and is transferring its leadership. */
   readonly transferee: MemberId
   /** On a leader: one for each member, itself included. Empty on others. */
@@ -42,6 +44,7 @@ export function statusOf(raft: RaftState): RaftStatus {
     applied: log.applied,
     lastIndex: log.lastIndex,
     configuration: members.configuration,
+    pendingConfIndex: raft.pendingConfIndex,
     transferee,
     progress: role === 'leader' ? members.progress.map(progressStatus) : NO_PROGRESS,
   }

@@ -1,3 +1,4 @@
+import { leaveJointIfDue } from './apply-conf-change.ts'
 import { becomeFollower, campaign, isPromotable } from './election.ts'
 import { type MemberId, NONE } from './entry.ts'
 import type { MsgHeartbeat, MsgHeartbeatResp } from './messages.ts'
@@ -30,6 +31,7 @@ function tickLeader(raft: RaftState): void {
     }
     // A leadership transfer has not succeeded in time: accept proposals again (thesis §3.10).
     raft.transferee = NONE
+    leaveJointIfDue(raft)
   }
   raft.heartbeatElapsed++
   if (raft.heartbeatElapsed < raft.settings.heartbeatTicks) return

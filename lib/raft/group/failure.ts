@@ -3,8 +3,14 @@
  * - `IDENTITY_MISSING`: there is a log, and no file that says whose it is.
  * - `RESTORE_UNFINISHED`: the folder holds a part of a backup.
  * - `CLUSTER_EXISTS`: a backup is to be restored into a folder that is in use.
+ * - `MEMBER_REMOVED`: the cluster has removed or replaced this member.
  */
-export type MemberFailureCode = 'MEMBER_MISNAMED' | 'IDENTITY_MISSING' | 'RESTORE_UNFINISHED' | 'CLUSTER_EXISTS'
+export type MemberFailureCode =
+  | 'MEMBER_MISNAMED'
+  | 'IDENTITY_MISSING'
+  | 'RESTORE_UNFINISHED'
+  | 'CLUSTER_EXISTS'
+  | 'MEMBER_REMOVED'
 
 /** Why this process can't be a member. The message says what to do; check `code`. */
 export class MemberFailure extends Error {
@@ -39,4 +45,10 @@ export const clusterExists = (clusterId: string): MemberFailure =>
   new MemberFailure(
     'CLUSTER_EXISTS',
     `This folder belongs to cluster ${clusterId} already. Nothing was changed. Restore the backup into an empty folder.`,
+  )
+
+export const removed = (name: string, clusterId: string): MemberFailure =>
+  new MemberFailure(
+    'MEMBER_REMOVED',
+    `Member ${name} was removed from cluster ${clusterId}, and stops. To join again, start it with an empty folder.`,
   )

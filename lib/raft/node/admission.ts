@@ -2,19 +2,18 @@ import type { Entry, LogIndex, MemberId } from '../core/entry.ts'
 import type { ConfChange } from '../core/membership-change.ts'
 import type { Proposed } from '../core/proposal.ts'
 import type { RaftCore } from '../core/raft-core.ts'
+import type { GroupRecord } from '../group/record.ts'
 import { commandBytes, encodeBatch, type Stamp } from './batch.ts'
 import type { NodeSettings } from './options.ts'
 import { type Answer, type ChangeDone, type CommandDone, notExecuted, type Refusal, UNKNOWN } from './outcomes.ts'
 import { PendingEntries, type Waiter } from './pending-entries.ts'
 import type { MonotonicClock } from './ports.ts'
 
-/** Far below the largest write that the log accepts. */
-const MAX_COMMAND_BYTES = 8 * 1024 * 1024
-
 export interface AdmissionPorts {
   readonly core: Pick<RaftCore, 'propose' | 'proposeConfChange'>
   readonly clock: MonotonicClock
   readonly settings: NodeSettings
+  readonly limits: GroupRecord['limits']
   /** Whom a refused client should ask. */
   readonly lead: () => MemberId
 }
@@ -48,10 +47,10 @@ export class Admission {
   }
 
   add(command: Uint8Array, done: CommandDone, timeoutMs: number = this.#timeoutMs): void {
-    const { settings, clock, lead } = this.#ports
+    const { settings, limits, clock, lead } = this.#ports
     const { commands, bytes } = this.#unanswered
     const hasRoom = commands < settings.maxPendingCommands && bytes + command.length <= settings.maxPendingBytes
-    if (command.length > MAX_COMMAND_BYTES) done(notExecuted('too-large', lead()))
+    if (command.length > limits.maxCommandBytes) done(notExecuted('too-large', lead()))
     else if (hasRoom) this.#enqueue(command, done, clock.monotonic() + timeoutMs)
     else done(notExecuted('overloaded', lead()))
   }

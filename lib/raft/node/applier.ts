@@ -74,6 +74,7 @@ export class Applier {
     if (entry.index <= this.#at.index) return
     const { state, observer, changeConfiguration, applied } = this.#ports
     const configuration = isConfChange(entry) ? changeConfiguration(entry) : this.#at.configuration
+    if (isConfChange(entry)) state.applyChange(entry.data)
     const answers = isBatch(entry) ? state.apply(entry.data, entry.index) : NO_ANSWERS
     this.#at = { index: entry.index, configuration }
     observer.applied?.(entry)

@@ -131,7 +131,8 @@ export class RaftNode {
       settings,
       complete: (message, pieces) => this.#receiveSnapshot(message, pieces),
     })
-    this.#admission = new Admission({ core: this.#core, clock, settings, lead: () => (this.#stopped ? NONE : this.#office.hint) })
+    const lead = (): MemberId => (this.#stopped ? NONE : this.#office.hint)
+    this.#admission = new Admission({ core: this.#core, clock, settings, limits: state.group.limits, lead })
     this.#reads = new Reads(random.fraction())
     this.#versions = new Versions({ id, network, newest: settings.version, askTicks: settings.versionTicks })
     this.#stopTicks = loop.every(settings.tickMs, () => this.#onTick())
@@ -159,6 +160,7 @@ export class RaftNode {
     this.#wake()
   }
 
+  /** For `Roster`, which decides whether a change is wise. */
   changeMembers(change: ConfChange, done: ChangeDone): void {
     const answer = this.#callbacks.safe(done)
     if (this.#stopped) answer(notExecuted('not-leader', NONE))
@@ -172,6 +174,7 @@ export class RaftNode {
     this.#wake()
   }
 
+  /** For `Gate`, which decides whose messages count. */
   receive(message: PeerMessage): void {
     if (this.#stopped) return
     this.#guard(() => {
@@ -267,6 +270,7 @@ export class RaftNode {
       this.#sender.tick()
       if (this.#office.canStamp) this.#versions.tick(this.#leadership)
       if (!this.#canWrite) this.#office.handOver()
+      this.#options.onTick?.()
       this.#admission.expire()
       this.#reads.expire(this.#tick, this.#office.hint)
       this.#handleFullDisk()

@@ -67,6 +67,8 @@ export interface NodeOptions extends Partial<NodeSettings> {
   readonly random: RandomSource
   readonly machine: StateMachine
   readonly observer?: NodeObserver | undefined
+  /** Runs in each tick. What it throws stops the member. */
+  readonly onTick?: (() => void) | undefined
   readonly raft?: Partial<RaftSettings> | undefined
   readonly log?: Omit<LogOptions, 'emptyDisk'> | undefined
 }

@@ -33,7 +33,7 @@ export type Answer =
 /** Each submission is executed at most once. To recognise a command that is submitted again is up to the state machine. */
 export type CommandOutcome = Answer | NotExecuted | typeof UNKNOWN
 
-type ChangeOutcome =
+export type ChangeOutcome =
   | { readonly outcome: 'changed' }
   | { readonly outcome: 'refused'; readonly reason: string }
   | NotExecuted

@@ -1,20 +1,20 @@
 import { asBuffer, encodeObject, readWhole, writeWhole } from '../core/encoding.ts'
 import type { LogIndex } from '../core/entry.ts'
 import { invariant } from '../core/invariant.ts'
-import { decodeGroup, type GroupRecord } from '../group/record.ts'
+import { decodeConfChange } from '../core/membership-change.ts'
+import { afterChange, decodeGroup, type GroupRecord } from '../group/record.ts'
 import { decodeBatch } from './batch.ts'
 import type { NodeSettings } from './options.ts'
 import type { Answer } from './outcomes.ts'
 import type { ApplyMoment, StateMachine } from './ports.ts'
-import { assertVersionKnown, FIRST_VERSION, VersionUnknown } from './versions.ts'
+import { assertVersionKnown, VersionUnknown } from './versions.ts'
 
-/** The state that every member rebuilds from the log: the state machine's, the time and the version. */
+/** The state that every member rebuilds from the log: the state machine's, the time and the group's record. */
 export class ReplicatedState {
   readonly #machine: StateMachine
   readonly #settings: NodeSettings
   #group: GroupRecord
   #timeMs: number
-  #version = FIRST_VERSION
 
   constructor(machine: StateMachine, settings: NodeSettings, group: GroupRecord) {
     this.#group = group
@@ -34,7 +34,7 @@ export class ReplicatedState {
 
   /** The version of the transitions that is in force. It never decreases. */
   get version(): number {
-    return this.#version
+    return this.#group.version
   }
 
   get dueAtMs(): number | undefined {
@@ -45,13 +45,18 @@ export class ReplicatedState {
   apply(data: Uint8Array, index: LogIndex): readonly Answer[] {
     const { version, timeMs, commands } = decodeBatch(data)
     assertVersionKnown(version, this.#settings.version, index)
-    invariant(version >= this.#version, () => `entry ${index} goes back to version ${version} from ${this.#version}`)
+    invariant(version >= this.version, () => `entry ${index} goes back to version ${version} from ${this.version}`)
     invariant(timeMs >= this.#timeMs, () => `cluster time goes back from ${this.#timeMs} to ${timeMs}`)
     this.#timeMs = timeMs
-    this.#version = version
+    if (version > this.version) this.#group = { ...this.#group, version }
     this.#machine.advanceTo(timeMs)
     const moment = { timeMs, version, index }
     return commands.map((command) => this.#answer(command, moment))
+  }
+
+  /** Applies what a configuration change says about the record. */
+  applyChange(data: Uint8Array): void {
+    this.#group = afterChange(this.#group, decodeConfChange(data))
   }
 
   #answer(command: Uint8Array, moment: ApplyMoment): Answer {
@@ -74,21 +79,19 @@ export class ReplicatedState {
     for await (const piece of pieces) yield* lengthPrefixed([piece])
   }
 
-  /** time (8), version (4), the group's record. */
+  /** time (8), the group's record. */
   #head(): Uint8Array {
-    const head = Buffer.alloc(12)
+    const head = Buffer.alloc(8)
     writeWhole(head, this.#timeMs, 0)
-    head.writeUInt32LE(this.#version, 8)
     return Buffer.concat([head, encodeObject(this.#group)])
   }
 
   #readHead(head: Buffer): void {
-    const [timeMs, needed] = [readWhole(head, 0), head.readUInt32LE(8)]
-    const { version: known } = this.#settings
+    const group = decodeGroup(head.subarray(8))
+    const [needed, known] = [group.version, this.#settings.version]
     if (needed > known) throw new VersionUnknown('The snapshot was taken under', { needed, known })
-    this.#timeMs = timeMs
-    this.#version = needed
-    this.#group = decodeGroup(head.subarray(12))
+    this.#timeMs = readWhole(head, 0)
+    this.#group = group
   }
 
   /** Without bytes: the state before the first entry. */
@@ -96,7 +99,6 @@ export class ReplicatedState {
     const pieces = unprefixed(stream)
     const head = await pieces.next()
     this.#timeMs = this.#group.foundedAtMs
-    this.#version = FIRST_VERSION
     if (!head.done) this.#readHead(asBuffer(head.value))
     await this.#machine.restore(pieces)
   }

@@ -389,3 +389,17 @@ describe('encoded configuration changes', () => {
     )
   })
 })
+
+test('R15 an idle group leaves its joint configuration although a leadership transfer was in the way', () => {
+  const group = new Group({ strangers: [4] })
+  group.elect(1)
+  group.change(1, [['add-learner', 4]], 'implicit')
+  group.core(1).transferLeader(3 as MemberId)
+  group.settle([1, 2])
+  expect(group.core(1).status().configuration.votersOutgoing).toEqual([1, 2, 3])
+  for (let ticks = 0; ticks < 30; ticks++) {
+    group.tick(1)
+    group.settle([1, 2])
+  }
+  expect(group.core(1).status()).toMatchObject({ role: 'leader', configuration: { votersOutgoing: [], learners: [4] } })
+})

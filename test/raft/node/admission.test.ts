@@ -6,6 +6,7 @@ import { Admission } from '../../../lib/raft/node/admission.ts'
 import { commandBytes, decodeBatch } from '../../../lib/raft/node/batch.ts'
 import { type NodeSettings, nodeSettings } from '../../../lib/raft/node/options.ts'
 import type { CommandOutcome } from '../../../lib/raft/node/outcomes.ts'
+import { groupOf } from '../group/records.ts'
 import { bytes, text } from './text.ts'
 
 const LEAD = 7 as MemberId
@@ -46,7 +47,13 @@ function given(settings: Partial<NodeSettings> = {}): {
   const heard: CommandOutcome[] = []
   const fake = new FakeCore()
   const clock = { monotonic: () => fake.now }
-  const admission = new Admission({ core: fake.core, clock, settings: nodeSettings(settings), lead: () => LEAD })
+  const admission = new Admission({
+    core: fake.core,
+    clock,
+    limits: groupOf(1).limits,
+    settings: nodeSettings(settings),
+    lead: () => LEAD,
+  })
   const add = (count: number): void => {
     for (let i = 0; i < count; i++) admission.add(COMMAND, (outcome) => heard.push(outcome), 100)
   }

@@ -21,6 +21,7 @@ class Given {
 
   constructor() {
     const state = {
+      applyChange: () => undefined,
       apply: (_: Uint8Array, index: LogIndex) => {
         this.journal.push(`apply ${index}`)
         this.#now += 3
