@@ -40,7 +40,7 @@ async function measureStall(directory: string, { records, snapshots }: StallWish
     loop: { soon: (work) => void setImmediate(work), every },
     clock: { monotonic: () => performance.now() },
     random: { fraction: () => Math.random() },
-    snapshotEntries: 500,
+    snapshotAfterBytes: 500 * 512,
     observer: { snapshotTaken: () => spans.end() },
   })
   await until(() => node.status().role === 'leader')

@@ -3,12 +3,12 @@ import type { Disk, DiskFile } from '../../lib/raft/log/disk.ts'
 /** A real disk writes a sector completely or not at all. This one may also stop within a sector. */
 const SECTOR = 512
 
-export type Operation = 'list' | 'open' | 'create' | 'rename' | 'remove' | 'syncDirectory' | FileOperation
+export type Operation = 'list' | 'open' | 'create' | 'rename' | 'remove' | 'syncDirectory' | 'freeBytes' | FileOperation
 type FileOperation = 'size' | 'read' | 'write' | 'preallocate' | 'sync'
 
 export interface Fault {
   readonly operation: Operation
-  readonly code: 'EIO' | 'ENOSPC'
+  readonly code: 'EIO' | 'ENOSPC' | 'EMFILE'
   /** How many of these operations succeed first. Default: 0. */
   readonly after?: number
   /** Only for files with matching names. */
@@ -36,6 +36,11 @@ export type CrashKind = 'process' | 'power'
  */
 export class SimulatedDisk implements Disk {
   capacityBytes: number
+  /** While true, everything that needs a new file descriptor fails. */
+  lacksDescriptors = false
+  openFiles = 0
+  /** Operations that have begun and not ended. */
+  running = 0
   /** How many operations of each kind have begun. */
   readonly counts: Map<Operation, number> = new Map()
   #begun = 0
@@ -152,21 +157,34 @@ export class SimulatedDisk implements Disk {
     })
   }
 
+  freeBytes(): Promise<number> {
+    return this.#run('freeBytes', '', () => Math.max(0, this.capacityBytes - this.usedBytes))
+  }
+
   #file(name: string, inode: Inode): DiskFile {
+    let isOpen = true
+    this.openFiles++
     return {
       size: () => this.#run('size', name, () => inode.bytes.length),
-      read: (offset, bytes) => this.#run('read', name, () => new Uint8Array(inode.bytes.subarray(offset, offset + bytes))),
+      read: (offset, bytes) =>
+        this.#run('read', name, () => {
+          if (!isOpen) throw failure('EBADF', 'read', name)
+          return new Uint8Array(inode.bytes.subarray(offset, offset + bytes))
+        }),
       writeDurably: (offset, bytes) => this.#write({ name, inode, offset, bytes: new Uint8Array(bytes), operation: 'write' }),
       preallocate: (bytes) => this.#write({ name, inode, offset: 0, bytes: new Uint8Array(bytes), operation: 'preallocate' }),
       sync: () => this.#run('sync', name, () => (this.#lies ? undefined : inode.sync()), { onFault: () => inode.failSync() }),
-      close: () => Promise.resolve(),
+      close: async () => {
+        if (isOpen) this.openFiles--
+        isOpen = false
+      },
     }
   }
 
   /** The kernel has the bytes at once, the disk when the operation ends. A crash in between leaves a part of them. */
   async #write({ name, inode, offset, bytes, operation }: WriteRequest): Promise<void> {
     const { capacityBytes } = this
-    const room = capacityBytes === Number.POSITIVE_INFINITY ? capacityBytes : capacityBytes - this.#usedBytes()
+    const room = capacityBytes === Number.POSITIVE_INFINITY ? capacityBytes : capacityBytes - this.usedBytes
     const growth = Math.max(0, offset + bytes.length - inode.bytes.length)
     const fits = growth <= room ? bytes : bytes.subarray(0, Math.max(0, bytes.length - (growth - Math.max(0, room))))
     let write: Write | undefined
@@ -195,7 +213,9 @@ export class SimulatedDisk implements Disk {
     if (!fault) hooks.begin?.()
     if (this.#begun >= this.#stopAt) this.#stopped = true
     this.#verifyRunning(operation, name)
+    this.running++
     await this.#turn(operation)
+    this.running--
     this.#verifyRunning(operation, name)
     if (!fault) return act()
     hooks.onFault?.(fault)
@@ -207,6 +227,7 @@ export class SimulatedDisk implements Disk {
   }
 
   #takeFault(operation: Operation, name: string): Fault['code'] | undefined {
+    if (this.lacksDescriptors && ['list', 'open', 'create', 'syncDirectory'].includes(operation)) return 'EMFILE'
     const planned = this.#faults.find(({ fault }) => fault.operation === operation && (fault.name?.test(name) ?? true))
     if (!planned || planned.left-- > 0) return undefined
     this.#faults = this.#faults.filter((other) => other !== planned)
@@ -224,7 +245,7 @@ export class SimulatedDisk implements Disk {
     return inode
   }
 
-  #usedBytes(): number {
+  get usedBytes(): number {
     return [...new Set(this.#names.values())].reduce((sum, inode) => sum + inode.bytes.length, 0)
   }
 }

@@ -8,6 +8,7 @@ import { type CrashKind, SimulatedDisk } from './disk.ts'
 import { SimulatedMachine } from './machine.ts'
 import { type Profile, TICK_MS } from './profile.ts'
 import { SeededRandom } from './random.ts'
+import { ENTRY_BYTES } from './room.ts'
 import type { Scheduler } from './scheduler.ts'
 
 export interface HostWorld {
@@ -124,7 +125,7 @@ export class Host {
       clock: { monotonic: () => (scheduler.now - this.#clockOrigin) * this.#clockRate },
       random: this.#random,
       raft: { electionTicks, maxMessageBytes, maxInflightMessages, maxInflightBytes: 8000, maxApplyingBytes: 3000 },
-      log: { segmentBytes: 8192, sliceBytes },
+      log: { segmentBytes: 8192, reserveBytes: 1024, sliceBytes },
       tickMs: TICK_MS,
       version: this.release,
       maxPendingCommands: 20,
@@ -133,8 +134,11 @@ export class Host {
       maxTimeStepMs: 50,
       partRetryTicks: 3,
       maxPartAttempts: 6,
-      snapshotEntries,
-      keepEntries,
+      partsInFlight: 3,
+      roomRetryTicks: 2,
+      snapshotAfterBytes: snapshotEntries * ENTRY_BYTES,
+      keepBytes: keepEntries * ENTRY_BYTES,
+      maxKeepBytes: 30 * ENTRY_BYTES,
       maxApplyPerTurn,
       ...this.#world.options(this),
     }
@@ -207,9 +211,5 @@ export class Host {
     const name = this.#random.pick(names)
     this.disk.flip(name, this.#random.below(this.disk.content(name).length * 8))
     this.wasFlipped = true
-  }
-
-  get usedBytes(): number {
-    return this.disk.names().reduce((sum, name) => sum + this.disk.content(name).length, 0)
   }
 }

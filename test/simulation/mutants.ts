@@ -163,8 +163,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'treats a batch as written although the disk was full',
     file: 'raft/node/log-writer.ts',
-    find: '        this.#full = true\n        break',
-    replace: '        this.#full = true',
+    find: "?? 'room'\n        break",
+    replace: "?? 'room'",
   },
   {
     name: 'leaves the time out of snapshots',
@@ -175,10 +175,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'takes a snapshot of a later state',
     file: 'raft/node/state.ts',
-    find: 'return lengthPrefixed(concatenate(this.#head(), this.#machine.snapshot()))',
-    replace:
-      'const now = () => concatenate(this.#head(), this.#machine.snapshot())\n' +
-      '    return lengthPrefixed((function* () { yield* now() })())',
+    find: '[this.#head()], this.#machine.snapshot())',
+    replace: '[this.#head()], (function* (machine) { yield* machine.snapshot() })(this.#machine))',
   },
   {
     name: 'restarts the cluster time as a new leader',
@@ -242,15 +240,45 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'reports a snapshot as installed before the state is restored',
-    file: 'raft/node/applier.ts',
-    find: 'await applier.restore({ index, configuration }, pieces)',
-    replace: 'applier.restore({ index, configuration }, pieces).catch(() => undefined)',
+    file: 'raft/node/room/room.ts',
+    find: 'await applier.restore({ index, configuration }, slices)',
+    replace: 'applier.restore({ index, configuration }, slices).catch(() => undefined)',
   },
   {
     name: 'accepts any part of a snapshot as the next one',
-    file: 'raft/node/snapshots.ts',
-    find: 'const isNext = part.position === incoming.received',
-    replace: 'const isNext = part.position <= incoming.received',
+    file: 'raft/node/room/incoming.ts',
+    find: 'this.#waiting.set(part.position, part)',
+    replace: 'this.#waiting.set(this.#received + this.#waiting.size, part)',
+  },
+  {
+    name: 'mixes the parts of two snapshots',
+    file: 'raft/node/room/receiver.ts',
+    find: 'if (order >= 0) this',
+    replace: 'this',
+  },
+  {
+    name: 'keeps a received snapshot that is not needed',
+    file: 'raft/node/room/room.ts',
+    find: 'if (this.#staged) this.#tasks.add(this.#staged.release())',
+    replace: '',
+  },
+  {
+    name: 'keeps the log for a follower that has caught up',
+    file: 'raft/node/room/sender.ts',
+    find: 'if (match < index) continue',
+    replace: 'if (match >= 0) continue',
+  },
+  {
+    name: 'does not try a write again that found no room',
+    file: 'raft/node/room/room.ts',
+    find: '=== 0) this.writer.retry()',
+    replace: '< 0) this.writer.retry()',
+  },
+  {
+    name: 'takes too many open files for a dead disk',
+    file: 'raft/log/fail-stop.ts',
+    find: "EMFILE: 'open-files',",
+    replace: '',
   },
   {
     name: 'does not wait for its own write',
@@ -266,8 +294,8 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'does not sync the directory of a new snapshot',
-    file: 'raft/log/snapshot-file.ts',
-    find: '  await disk.syncDirectory()\n',
+    file: 'raft/log/held-snapshot.ts',
+    find: '    await this.#disk.syncDirectory()\n',
     replace: '',
   },
   {

@@ -69,9 +69,11 @@ export class Operator {
         host.disk.fail({ operation: this.#operation(fault), code: 'EIO', after: Math.floor(fault.draw * 7) })
         break
       case 'enospc':
-        host.disk.capacityBytes = host.usedBytes + Math.floor(fault.draw * 12_000)
+        if (fault.draw > 0.75) host.disk.lacksDescriptors = true
+        else host.disk.capacityBytes = host.disk.usedBytes + Math.floor(fault.draw * 12_000)
         end(() => {
           host.disk.capacityBytes = Number.POSITIVE_INFINITY
+          host.disk.lacksDescriptors = false
         })
         break
       case 'figure-8':
@@ -332,6 +334,7 @@ export class Operator {
   repairAll(): void {
     for (const host of this.#world.hosts) {
       host.disk.capacityBytes = Number.POSITIVE_INFINITY
+      host.disk.lacksDescriptors = false
       host.slowness = 1
       host.busyMs = 0
       host.pausedUntil = 0

@@ -14,6 +14,7 @@ import { Probes } from './probes.ts'
 import { type Fault, faultsOf, type Profile, profileOf, SETTLE_MS } from './profile.ts'
 import { mix, SeededRandom } from './random.ts'
 import { NEW, Releases } from './releases.ts'
+import { isEndedByDisk, wasteOf } from './room.ts'
 import { Scheduler } from './scheduler.ts'
 import { Violation, verify } from './violation.ts'
 import { Workload } from './workload.ts'
@@ -152,6 +153,7 @@ export class World {
             applied: (entry) => this.#guard(() => this.invariants.applied(own.id, entry, stateOf(own))),
             restored: () => this.#guard(() => this.#restored(own)),
             snapshotTaken: () => this.count('snapshots taken'),
+            snapshotRefused: () => this.count('snapshots refused'),
             full: () => this.count('full disks'),
           },
         }),
@@ -205,8 +207,7 @@ export class World {
   #stopped(host: Host, error: unknown): void {
     this.log(`member ${host.id} ends: ${String(error)}`)
     const isDamage = isLogFailure(error, 'LOG_DAMAGED') && host.wasFlipped
-    const isExpected =
-      this.#isTooOld(host, error) || isDamage || isLogFailure(error, 'LOG_FAILED') || isLogFailure(error, 'LOG_FULL')
+    const isExpected = this.#isTooOld(host, error) || isDamage || isEndedByDisk(host, error)
     verify(isExpected, () => `member ${host.id} stops: ${error instanceof Error ? error.stack : String(error)}`)
     this.count(error instanceof VersionUnknown ? 'refused releases' : isDamage ? 'damaged disks' : 'dead disks')
     host.isDamaged ||= isDamage
@@ -293,6 +294,12 @@ export class World {
     const isAgreed = (): boolean => this.#hasConverged() && this.#isUpgraded()
     const agreed = await this.#until(this.scheduler.now + SETTLE_MS, isAgreed)
     this.#guard(() => verify(agreed, () => `the members do not agree in the end: ${this.#describeMembers()}`))
+    const waste = (): string => this.hosts.flatMap((host) => wasteOf(host, this.profile)).join('; ')
+    const isTidy = await this.#until(
+      this.scheduler.now + SETTLE_MS,
+      this.#nowAndThen(() => waste() === ''),
+    )
+    this.#guard(() => verify(isTidy, () => `room is not given back: ${waste()}`))
     this.log('ended')
   }
 

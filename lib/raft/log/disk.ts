@@ -1,7 +1,6 @@
 import { constants } from 'node:fs'
-import { type FileHandle, open, readdir, rename, unlink } from 'node:fs/promises'
+import { type FileHandle, open, readdir, rename, statfs, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { LogFailure } from './failure.ts'
 import { createFolder, syncFolder } from './folder.ts'
 
 /**
@@ -19,6 +18,8 @@ export interface Disk {
   rename(from: string, to: string): Promise<void>
   remove(name: string): Promise<void>
   syncDirectory(): Promise<void>
+  /** An estimate: others write too, and quotas are not seen. */
+  freeBytes(): Promise<number>
 }
 
 export interface DiskFile {
@@ -56,7 +57,14 @@ export async function nodeDisk(directory: string): Promise<Disk> {
     rename: (from, to) => rename(path(from), path(to)),
     remove: (name) => unlink(path(name)),
     syncDirectory: () => syncFolder(directory),
+    freeBytes: () => freeBytes(directory),
   }
+}
+
+/** Some file systems don't tell, or report a size of zero. */
+async function freeBytes(directory: string): Promise<number> {
+  const found = await statfs(directory).catch(() => undefined)
+  return found?.blocks ? found.bavail * found.bsize : Number.POSITIVE_INFINITY
 }
 
 function diskFile(handle: FileHandle): DiskFile {
@@ -75,8 +83,7 @@ function diskFile(handle: FileHandle): DiskFile {
 
 /** One read may return less than was asked for; only at the end of the file it returns nothing. */
 async function readFully(handle: FileHandle, offset: number, bytes: number): Promise<Uint8Array> {
-  const { size } = await handle.stat()
-  const buffer = Buffer.allocUnsafe(Math.max(0, Math.min(bytes, size - offset)))
+  const buffer = Buffer.allocUnsafe(bytes)
   let read = 0
   while (read < buffer.length) {
     const { bytesRead } = await handle.read(buffer, read, buffer.length - read, offset + read)
@@ -93,59 +100,4 @@ async function writeFully(handle: FileHandle, offset: number, bytes: Uint8Array)
     const { bytesWritten } = await handle.write(bytes, written, bytes.length - written, offset + written)
     written += bytesWritten
   }
-}
-
-/** After these codes the disk still has what it had before; only the new bytes found no room. */
-const NO_ROOM = new Set(['ENOSPC', 'EDQUOT'])
-
-/**
- * The disk as the log uses it: it throws `LOG_FULL` if there is no room. Any other failure is `LOG_FAILED`, and from then on every
- * operation fails.
- *
- * A failed sync must never be retried. The kernel reports the failure once and marks the pages as clean, so the next sync succeeds
- * although the bytes are not on the disk (Rebello et al., "Can Applications Recover from fsync Failures?", 2020). The next process
- * reads what is there, and writes the last frame again (`finishRecovery`).
- */
-export function failStop(disk: Disk): Disk {
-  let failure: LogFailure | undefined
-
-  async function attempt<T>(what: string, act: () => Promise<T>): Promise<T> {
-    if (failure) throw failure
-    try {
-      return await act()
-    } catch (error) {
-      const code = codeOf(error)
-      if (code !== undefined && NO_ROOM.has(code)) {
-        const message = `The disk is full (${what}). Nothing of this batch counts. Make room, or transfer the leadership.`
-        throw new LogFailure('LOG_FULL', message, { cause: error })
-      }
-      const message = `The disk failed (${what}: ${code ?? 'no code'}). Stop this process, check the disk, and start it again.`
-      failure ??= new LogFailure('LOG_FAILED', message, { cause: error })
-      throw failure
-    }
-  }
-
-  const guarded = (name: string, file: DiskFile): DiskFile => ({
-    size: () => attempt(`size of ${name}`, () => file.size()),
-    read: (offset, bytes) => attempt(`read of ${name}`, () => file.read(offset, bytes)),
-    writeDurably: (offset, bytes) => attempt(`write to ${name}`, () => file.writeDurably(offset, bytes)),
-    preallocate: (bytes) => attempt(`preallocation of ${name}`, () => file.preallocate(bytes)),
-    sync: () => attempt(`sync of ${name}`, () => file.sync()),
-    close: () => file.close().catch(() => undefined), // everything that counts is durable already
-  })
-
-  return {
-    list: () => attempt('list', () => disk.list()),
-    open: async (name) => guarded(name, await attempt(`open of ${name}`, () => disk.open(name))),
-    create: async (name) => guarded(name, await attempt(`creation of ${name}`, () => disk.create(name))),
-    rename: (from, to) => attempt(`rename of ${from}`, () => disk.rename(from, to)),
-    remove: (name) => attempt(`removal of ${name}`, () => disk.remove(name)),
-    syncDirectory: () => attempt('sync of the directory', () => disk.syncDirectory()),
-  }
-}
-
-/** The operating system's code of a failure: `EIO`, `ENOSPC`, … */
-function codeOf(error: unknown): string | undefined {
-  const code = (error as { readonly code?: unknown } | undefined)?.code
-  return typeof code === 'string' ? code : undefined
 }

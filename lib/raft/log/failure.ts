@@ -3,26 +3,36 @@
  * - `LOG_FOREIGN`: the files belong to another cluster or member, or another version wrote them.
  * - `LOG_MISSING`: the disk is empty, though this member has run before.
  * - `LOG_IN_USE`: another member is running on this folder.
- * - `LOG_FULL`: the disk has no room. Nothing of the batch counts. The log can be read, and written again when there is room.
+ * - `LOG_FULL`: there is a `shortage`. Nothing of the batch counts. The log can be read, and written again when it is over.
  * - `LOG_FAILED`: the disk failed, and its content is unknown. A new process has to read everything again.
  */
 export type LogFailureCode = 'LOG_DAMAGED' | 'LOG_FOREIGN' | 'LOG_MISSING' | 'LOG_IN_USE' | 'LOG_FULL' | 'LOG_FAILED'
+
+/** What is lacking for now: room on the disk, or file descriptors. */
+export type Shortage = 'room' | 'open-files'
 
 /** Everything that the log throws on purpose; check `code`. */
 export class LogFailure extends Error {
   override readonly name = 'LogFailure'
   readonly code: LogFailureCode
   readonly refusal: Refusal | undefined
+  readonly shortage: Shortage | undefined
 
-  constructor(code: LogFailureCode, message: string, details: { cause?: unknown; refusal?: Refusal } = {}) {
+  constructor(code: LogFailureCode, message: string, details: { cause?: unknown; refusal?: Refusal; shortage?: Shortage } = {}) {
     super(message, 'cause' in details ? { cause: details.cause } : undefined)
     this.code = code
     this.refusal = details.refusal
+    this.shortage = details.shortage
   }
 }
 
 export const isLogFailure = (error: unknown, code?: LogFailureCode): error is LogFailure =>
   error instanceof LogFailure && (code === undefined || error.code === code)
+
+/** For `catch`, where the work is done again later anyway. */
+export function ignoreShortage(error: unknown): void {
+  if (!isLogFailure(error, 'LOG_FULL')) throw error
+}
 
 /** Why a log is not opened. A value, for a caller that can repair it (see `recover`). */
 export interface Refusal {

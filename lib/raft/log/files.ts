@@ -53,8 +53,8 @@ export function checkOrigin(found: Origin | 'other version', own: Identity, at: 
   // First, since a field of another version may have another meaning.
   if (found === 'other version')
     return foreign(
-      { ...at, what: 'Written in a format that this version does not know' },
-      `This version reads format ${FORMAT_VERSION}. Start the version that wrote the file, or upgrade through one that reads both.`,
+      { ...at, what: 'Written by a newer release of Alonce' },
+      `This one reads format ${FORMAT_VERSION} and has changed nothing. Install the release that wrote the file, or a later one.`,
     )
   if (found.clusterId !== own.clusterId)
     return foreign(

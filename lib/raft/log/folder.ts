@@ -68,7 +68,8 @@ function connect(path: string): DatabaseSync {
   try {
     return new (process.getBuiltinModule('node:sqlite').DatabaseSync)(path)
   } catch (cause) {
-    throw new LogFailure('LOG_FAILED', `${path} can't be opened. Check that this user may write to its folder.`, { cause })
+    const message = `${path} can't be opened. Check that this user may create files there, and that the path is under 500 bytes.`
+    throw new LogFailure('LOG_FAILED', message, { cause })
   } finally {
     process.emitWarning = emitWarning
   }

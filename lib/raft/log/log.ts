@@ -1,8 +1,9 @@
 import { after, type Entry, type HardState, type LogIndex, NO_INDEX, type SnapshotMeta, type Term } from '../core/entry.ts'
 import type { Disk } from './disk.ts'
-import { assertUsage, type Finding } from './failure.ts'
+import { assertUsage, type Finding, ignoreShortage } from './failure.ts'
 import { segmentName } from './files.ts'
 import { MAX_FRAME_BYTES } from './frame.ts'
+import type { HeldSnapshot } from './held-snapshot.ts'
 import { encodedBytes, type LogBatch } from './records.ts'
 import type { SegmentSpan } from './recovery.ts'
 import { findGap, raiseTo } from './replay.ts'
@@ -46,6 +47,7 @@ export class RaftLog {
   /** The highest index of an entry in the current segment. */
   #highest: number
   #queue: Promise<unknown> = Promise.resolve()
+  #removals: Promise<unknown> = Promise.resolve()
   /** The batches that were waiting when one failed get its error, since they continue it. */
   #lastFailure: unknown
 
@@ -73,6 +75,30 @@ export class RaftLog {
     return this.#entries.lastIndex
   }
 
+  get snapshotBytes(): number {
+    return this.#snapshots.bytes
+  }
+  get segmentBytes(): number {
+    return this.#writer.segmentBytes
+  }
+  get sizes(): Pick<RetainedEntries, 'bytesBetween' | 'indexBefore'> {
+    return this.#entries
+  }
+
+  freeBytes(): Promise<number> {
+    return this.#disk.freeBytes()
+  }
+
+  /** The last entry of the segments that `compact(upTo)` would remove; undefined if it would remove none. */
+  removableTo(upTo: number): number | undefined {
+    let last: number | undefined
+    for (const { highest } of this.#olderSegments) {
+      if (highest > upTo) break
+      last = Math.max(last ?? 0, highest)
+    }
+    return last
+  }
+
   /** Known for the entries that are kept and for the one before them. */
   term(index: LogIndex): Term | undefined {
     return this.#entries.term(index)
@@ -96,13 +122,22 @@ export class RaftLog {
     await this.#snapshots.write(meta, slices)
   }
 
+  /** Writes a snapshot that has no effect until it is given to `installSnapshot`. The caller must release it either way. */
+  stageSnapshot(meta: SnapshotMeta, slices: Slices): Promise<HeldSnapshot> {
+    return this.#snapshots.stage(meta, slices)
+  }
+
   /**
    * Installs a snapshot that the leader sent (the paper's figure 13), with the entries and the hard state that follow it. A log that
    * has the snapshot's last entry keeps the entries after it; any other log is replaced. The snapshot is written first. After a crash
    * between the two writes, `openLog` completes the installation.
    */
-  async installSnapshot(meta: SnapshotMeta, slices: Slices, { entries = [], hardState }: Append = {}): Promise<void> {
-    if (this.snapshot?.index !== meta.index) await this.#snapshots.write(meta, slices) // otherwise only the second write failed last time
+  async installSnapshot(
+    meta: SnapshotMeta,
+    data: Slices | HeldSnapshot,
+    { entries = [], hardState }: Append = {},
+  ): Promise<void> {
+    if (this.snapshot?.index !== meta.index) await this.#snapshots.write(meta, data) // otherwise only the second write failed last time
     await this.#enqueue(async () => {
       const agrees = meta.index <= this.#entries.lastIndex && this.#entries.term(meta.index) === meta.term
       const { index, term } = meta
@@ -113,29 +148,39 @@ export class RaftLog {
         hardState: raiseTo(meta, hardState ?? this.#hardState),
       })
     })
-    await this.compact(meta.index)
+    // The installation is complete, and must not be repeated. The next compaction removes what this one could not.
+    await this.compact(meta.index).catch(ignoreShortage)
   }
 
   readSnapshot(): AsyncGenerator<Uint8Array, void, void> {
     return this.#snapshots.read()
   }
 
-  /** Removes the entries up to `upTo`, which the snapshot must include, and the segments without other entries. */
-  compact(upTo: LogIndex): Promise<void> {
-    return this.#enqueue(async () => {
-      const covered = this.snapshot?.index ?? 0
-      assertUsage(upTo <= covered, () => `entries up to ${upTo} are to go, but the snapshot covers ${covered}`)
-      this.#entries.compact(upTo)
-      while (this.#olderSegments[0] && this.#olderSegments[0].highest <= upTo) {
-        await this.#disk.remove(segmentName(this.#olderSegments[0].sequence))
-        this.#olderSegments = this.#olderSegments.slice(1)
-      }
-    })
+  /**
+   * Removes the entries up to `upTo`, which the snapshot must include, and the segments without other entries. It does not queue with
+   * the batches: it is needed most when they fail for lack of room.
+   */
+  async compact(upTo: LogIndex): Promise<void> {
+    const covered = Math.min(this.snapshot?.index ?? 0, this.lastIndex)
+    assertUsage(upTo <= covered, () => `entries up to ${upTo} are to go, but the snapshot covers ${covered}`)
+    this.#entries.compact(upTo)
+    const removal = this.#removals.then(() => this.#removeSegments(upTo))
+    this.#removals = removal.catch(() => undefined)
+    await removal
   }
 
-  /** Waits for the writes that were requested before. */
-  close(): Promise<void> {
-    return this.#queue.then(() => this.#writer.close())
+  async #removeSegments(upTo: LogIndex): Promise<void> {
+    while (this.#olderSegments[0] && this.#olderSegments[0].highest <= upTo) {
+      await this.#disk.remove(segmentName(this.#olderSegments[0].sequence))
+      this.#olderSegments = this.#olderSegments.slice(1)
+    }
+  }
+
+  /** Waits for the batches and compactions that were requested before. Work on snapshots must have ended. */
+  async close(): Promise<void> {
+    await Promise.all([this.#queue, this.#removals])
+    await this.#writer.close()
+    await this.#snapshots.close()
   }
 
   async #write(batch: LogBatch): Promise<void> {

@@ -1,14 +1,16 @@
 import { type LogIndex, NO_HARD_STATE } from '../core/entry.ts'
-import { type Disk, failStop } from './disk.ts'
+import type { Disk } from './disk.ts'
+import { failStop } from './fail-stop.ts'
 import { assertUsage, missing, refused } from './failure.ts'
 import { type Identity, MAX_CLUSTER_ID_BYTES, sortListing } from './files.ts'
 import { RaftLog } from './log.ts'
-import { finishRecovery, type Recovered, recover } from './recovery.ts'
+import { finishRecovery, type Recovered, type Restore, recover } from './recovery.ts'
 import { RetainedEntries } from './retained-entries.ts'
 import { SECTOR } from './sectors.ts'
-import { beginSegment, createZeroed, SegmentWriter, type WritePosition } from './segment.ts'
+import { beginSegment, SegmentWriter, type WritePosition } from './segment.ts'
 import { Snapshots } from './snapshot.ts'
 import { MAX_CHUNK_BYTES } from './snapshot-file.ts'
+import { createZeroed, segmentSectors } from './spare-segment.ts'
 
 /**
  * Opens a member's log: reads and checks all files, and makes durable what it read (`recovery.ts`).
@@ -22,7 +24,7 @@ import { MAX_CHUNK_BYTES } from './snapshot-file.ts'
 export async function openLog(disk: Disk, identity: Identity, options: LogOptions = {}): Promise<RaftLog> {
   const settings = settingsOf(identity, options)
   const safe = failStop(disk)
-  const recovery = await recover(safe, identity)
+  const recovery = await recover(safe, identity, options.restore)
   if (recovery.outcome === 'refused') throw refused(recovery.refusal)
   if (recovery.outcome === 'recovered') return await resume(safe, { identity, ...settings }, recovery.state)
   if (settings.emptyDisk === 'refuse') throw refused(missing)
@@ -33,14 +35,14 @@ type OwnSettings = Settings & { readonly identity: Identity }
 
 async function found(disk: Disk, settings: OwnSettings): Promise<RaftLog> {
   for (const name of sortListing(await disk.list()).temporaries) await disk.remove(name)
-  const file = await createZeroed(disk, 1, Math.floor(settings.segmentBytes / SECTOR))
+  const file = await createZeroed(disk, 1, segmentSectors(1, settings.segmentBytes))
   const head = { nextIndex: 1 as LogIndex, hardState: NO_HARD_STATE }
   const at = await beginSegment(disk, { ...settings, ...head, sequence: 1, previousLink: 0 }, file)
   return new RaftLog({
     disk,
     entries: new RetainedEntries(),
     hardState: NO_HARD_STATE,
-    snapshots: new Snapshots(disk, settings, undefined),
+    snapshots: new Snapshots(disk, settings),
     writer: new SegmentWriter(disk, settings, at),
     segments: [{ sequence: 1, highest: 0 }],
     cut: undefined,
@@ -51,17 +53,24 @@ async function resume(disk: Disk, settings: OwnSettings, state: Recovered): Prom
   const file = await finishRecovery(disk, state)
   const { sequence, sectors, seed } = state.last.header
   const at: WritePosition = { file, sequence, sectors, seed, link: state.end.link, sector: state.end.sector }
+  const snapshots = new Snapshots(disk, settings)
   const log = new RaftLog({
     disk,
     entries: state.entries,
     hardState: state.hardState,
-    snapshots: new Snapshots(disk, settings, state.snapshot),
+    snapshots,
     writer: new SegmentWriter(disk, settings, at),
     segments: state.segments,
     cut: state.end.cut,
   })
-  if (state.installing && state.snapshot) await log.installSnapshot(state.snapshot.meta, [])
-  return log
+  try {
+    if (state.snapshot) await snapshots.resume(state.snapshot)
+    if (state.installing && state.snapshot) await log.installSnapshot(state.snapshot.meta, [])
+    return log
+  } catch (error) {
+    await log.close()
+    throw error
+  }
 }
 
 export interface LogOptions {
@@ -70,11 +79,18 @@ export interface LogOptions {
    * a member whose disk was replaced or emptied could otherwise vote twice in one term. Default: `refuse`.
    */
   readonly emptyDisk?: 'create' | 'refuse' | undefined
-  /** Size of a segment, rounded down to a multiple of 512. Default: 16 MiB. */
+  /** Size of a segment, rounded down to a multiple of 512. The first ones may be smaller. Default: 4 MiB. */
   readonly segmentBytes?: number | undefined
   /**
-   * How much of a snapshot is encoded and written at once, between two writes of the log. Default: 64 KiB. Encoding that much takes
-   * about a millisecond, and a disk writes a few hundred such pieces in a second.
+   * The end of each segment is kept for votes and for the no-ops of new leaders, so that a member with a full disk can start, be
+   * elected and answer reads. An election takes 1 KiB. Default: a 32nd of a segment.
+   */
+  readonly reserveBytes?: number | undefined
+  /** Called if there is a snapshot. */
+  readonly restore?: Restore | undefined
+  /**
+   * How much of a snapshot is encoded and written at once, between two writes of the log. Default: 256 KiB. A disk writes a few
+   * hundred such pieces in a second.
    */
   readonly sliceBytes?: number | undefined
 }
@@ -82,6 +98,7 @@ export interface LogOptions {
 interface Settings {
   readonly emptyDisk: 'create' | 'refuse'
   readonly segmentBytes: number
+  readonly reserveBytes: number
   readonly sliceBytes: number
 }
 
@@ -89,11 +106,11 @@ const MIN_SEGMENT_BYTES = 8 * SECTOR
 const MAX_SEGMENT_BYTES = 1024 * 1024 * 1024
 
 function settingsOf(identity: Identity, options: LogOptions): Settings {
-  const { emptyDisk = 'refuse', segmentBytes = 16 * 1024 * 1024, sliceBytes = 64 * 1024 } = options
+  const { emptyDisk = 'refuse', segmentBytes = 4 * 1024 * 1024, sliceBytes = 256 * 1024 } = options
   const idBytes = Buffer.byteLength(identity.clusterId)
   assertUsage(idBytes >= 1 && idBytes <= MAX_CLUSTER_ID_BYTES, () => `the cluster id has ${idBytes} bytes`)
   assertUsage(Number.isSafeInteger(identity.memberId) && identity.memberId > 0, () => `the member id is ${identity.memberId}`)
   assertUsage(segmentBytes >= MIN_SEGMENT_BYTES && segmentBytes <= MAX_SEGMENT_BYTES, () => `segmentBytes is ${segmentBytes}`)
   assertUsage(sliceBytes >= 1 && sliceBytes <= MAX_CHUNK_BYTES, () => `sliceBytes is ${sliceBytes}`)
-  return { emptyDisk, segmentBytes, sliceBytes }
+  return { emptyDisk, segmentBytes, sliceBytes, reserveBytes: options.reserveBytes ?? segmentBytes / 32 }
 }

@@ -28,6 +28,13 @@ export type Recovery =
   | { readonly outcome: 'refused'; readonly refusal: Refusal }
   | { readonly outcome: 'recovered'; readonly state: Recovered }
 
+/** Gets the snapshot's bytes while they are checked, so that a start reads them only once. It must read to the end, or throw. */
+export type Restore = (chunks: AsyncIterable<Uint8Array>) => Promise<void>
+
+const onlyCheck: Restore = async (chunks) => {
+  for await (const chunk of chunks) void chunk
+}
+
 /**
  * Reads everything and decides, without changing the disk:
  *
@@ -44,35 +51,42 @@ export type Recovery =
  * | a gap between snapshot and log, or a log that ends before the commit index | refuse: damaged |
  * | temporary files, older snapshots | remove |
  */
-export async function recover(disk: Disk, identity: Identity): Promise<Recovery> {
+export async function recover(disk: Disk, identity: Identity, restore: Restore = onlyCheck): Promise<Recovery> {
   const listing = sortListing(await disk.list())
   if (listing.segments.length === 0 && listing.snapshots.length === 0) return { outcome: 'empty' }
-  const state = await readAll(disk, identity, listing)
+  const state = await readAll(disk, { identity, restore }, listing)
   return isRefusal(state) ? { outcome: 'refused', refusal: state } : { outcome: 'recovered', state }
 }
 
-async function readAll(disk: Disk, identity: Identity, listing: Listing): Promise<Recovered | Refusal> {
-  const snapshot = await newestSnapshot(disk, identity, listing)
+interface Reader {
+  readonly identity: Identity
+  readonly restore: Restore
+}
+
+async function readAll(disk: Disk, reader: Reader, listing: Listing): Promise<Recovered | Refusal> {
+  const snapshot = await newestSnapshot(disk, reader, listing)
   if (snapshot && isRefusal(snapshot)) return snapshot
-  const log = await readLog(disk, identity, contiguousTail(listing.segments))
+  const log = await readLog(disk, reader.identity, contiguousTail(listing.segments))
   if (isRefusal(log)) return log
   const joined = log.replay.finish(snapshot?.meta)
   if (typeof joined === 'string') return damaged(log.last.name, 0, joined)
   return { ...log, ...joined, snapshot, leftovers: leftovers(listing, log.segments[0]?.sequence ?? 0) }
 }
 
-async function newestSnapshot(disk: Disk, identity: Identity, listing: Listing): Promise<SnapshotHeader | Refusal | undefined> {
+async function newestSnapshot(disk: Disk, reader: Reader, listing: Listing): Promise<SnapshotHeader | Refusal | undefined> {
   const index = listing.snapshots.at(-1)
   if (index === undefined) return undefined
-  const header = await readSnapshotHeader(disk, identity, index)
-  if (isRefusal(header)) return header
+  const file = await disk.open(snapshotName(index))
   try {
-    for await (const chunk of readChunks(disk, header)) void chunk
+    const header = await readSnapshotHeader(file, reader.identity, index)
+    if (!isRefusal(header)) await reader.restore(readChunks(file, header))
+    return header
   } catch (error) {
     if (isLogFailure(error, 'LOG_DAMAGED') && error.refusal) return error.refusal
     throw error
+  } finally {
+    await file.close()
   }
-  return header
 }
 
 interface ReadLog {
@@ -136,10 +150,15 @@ function leftovers(listing: Listing, firstSegment: number): readonly string[] {
  */
 export async function finishRecovery(disk: Disk, { last, end, leftovers }: Recovered): Promise<DiskFile> {
   const file = await disk.open(last.name)
-  if (end.lastFrame) await file.writeDurably(end.lastFrame.sector * SECTOR, end.lastFrame.bytes)
-  await zeroSectors(file, end.sector, last.header.sectors - end.sector)
-  await file.sync()
-  await disk.syncDirectory()
-  for (const name of leftovers) await disk.remove(name)
-  return file
+  try {
+    if (end.lastFrame) await file.writeDurably(end.lastFrame.sector * SECTOR, end.lastFrame.bytes)
+    await zeroSectors(file, end.sector, last.header.sectors - end.sector)
+    await file.sync()
+    await disk.syncDirectory()
+    for (const name of leftovers) await disk.remove(name)
+    return file
+  } catch (error) {
+    await file.close()
+    throw error
+  }
 }

@@ -1,5 +1,6 @@
 import { after, type Entry, type LogIndex, NO_INDEX, NO_TERM, type Term } from '../core/entry.ts'
 import { assertUsage } from './failure.ts'
+import { SECTOR } from './sectors.ts'
 
 /** The entry before the first one that is kept. Its term is unknown if the segment that contained it was removed. */
 export interface LogBase {
@@ -12,11 +13,13 @@ export const EMPTY_BASE: LogBase = Object.freeze({ index: NO_INDEX, term: NO_TER
 /** The log's entries in memory, for reads: all from the base on. Compaction keeps them few. */
 export class RetainedEntries {
   #base: LogBase
-  #entries: Entry[]
+  #entries: Entry[] = []
+  /** A running total of bytes: one for the base, and one for each entry. */
+  #totals: number[] = [0]
 
   constructor(base: LogBase = EMPTY_BASE, entries: readonly Entry[] = []) {
     this.#base = { index: base.index, term: base.term }
-    this.#entries = [...entries]
+    this.append(entries)
   }
 
   get base(): LogBase {
@@ -43,23 +46,49 @@ export class RetainedEntries {
     return this.#entries.slice(from - this.firstIndex, to - this.firstIndex)
   }
 
+  /** The size of the entries after `from`, up to `to`. Each counts a sector more than its data: a small one costs that much. */
+  bytesBetween(from: number, to: number): number {
+    return this.#totalAt(to) - this.#totalAt(from)
+  }
+
+  /** The lowest index after which the entries up to `to` have at most `bytes`. */
+  indexBefore(to: number, bytes: number): LogIndex {
+    let [low, high]: [number, number] = [this.#base.index, to]
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2)
+      if (this.bytesBetween(middle, to) <= bytes) high = middle
+      else low = middle + 1
+    }
+    return high as LogIndex
+  }
+
+  #totalAt(index: number): number {
+    return this.#totals[Math.min(Math.max(0, index - this.#base.index), this.#entries.length)] as number
+  }
+
   /** `entries` replace everything from their first index on. The caller makes sure that there is no gap. */
   append(entries: readonly Entry[]): void {
     const first = entries[0]
     if (!first) return
     this.#entries.length = first.index - this.firstIndex
-    for (const entry of entries) this.#entries.push(entry)
+    this.#totals.length = this.#entries.length + 1
+    for (const entry of entries) {
+      this.#totals.push(this.#totalAt(entry.index - 1) + entry.data.length + SECTOR)
+      this.#entries.push(entry)
+    }
   }
 
   compact(upTo: LogIndex): void {
     if (upTo <= this.#base.index) return
     const base = { index: upTo, term: this.term(upTo) }
     this.#entries.splice(0, upTo - this.#base.index)
+    this.#totals.splice(0, upTo - this.#base.index)
     this.#base = base
   }
 
   reset(base: LogBase): void {
     this.#base = base
     this.#entries = []
+    this.#totals = [0]
   }
 }

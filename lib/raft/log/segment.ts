@@ -7,6 +7,7 @@ import { checkOrigin, FORMAT_VERSION, type Identity, type Origin, segmentName, t
 import { decide, encodeFrame, frameSectors, inspect, isBatch } from './frame.ts'
 import type { LogBatch } from './records.ts'
 import { fromSectors, ROOM, SECTOR, stateOf, toSectors, zeroSectors } from './sectors.ts'
+import { SpareSegment } from './spare-segment.ts'
 
 /**
  * The first sector of a segment. Its content:
@@ -159,6 +160,7 @@ export interface LogHead {
 export interface SegmentSettings {
   readonly identity: Identity
   readonly segmentBytes: number
+  readonly reserveBytes: number
 }
 
 /** Appends frames, one at a time. When a frame does not fit, it begins a new segment. */
@@ -175,8 +177,12 @@ export class SegmentWriter {
   constructor(disk: Disk, settings: SegmentSettings, at: WritePosition) {
     this.#disk = disk
     this.#settings = settings
-    this.#spare = new SpareSegment(disk, Math.floor(settings.segmentBytes / SECTOR))
+    this.#spare = new SpareSegment(disk, settings.segmentBytes)
     this.#at = at
+  }
+
+  get segmentBytes(): number {
+    return this.#settings.segmentBytes
   }
 
   get sequence(): number {
@@ -186,8 +192,10 @@ export class SegmentWriter {
   /** Resolves when the batch is durable. After `LOG_FULL` nothing of it counts, and the next batch can be tried. */
   async write(batch: LogBatch, head: LogHead): Promise<void> {
     const sectors = frameSectors(batch)
+    const hasData = batch.entries.some(({ data }) => data.length > 0)
+    const needed = sectors + (hasData ? Math.floor(this.#settings.reserveBytes / SECTOR) : 0)
     await this.#cleanUp()
-    if (this.#isRolling || this.#at.sector + sectors > this.#at.sectors) await this.#roll(sectors, head)
+    if (this.#isRolling || this.#at.sector + needed > this.#at.sectors) await this.#roll(needed, head)
     const { file, seed, link: previousLink, sector } = this.#at
     const frame = encodeFrame(batch, { seed, previousLink, sector })
     this.#dirtySectors = sectors
@@ -238,50 +246,4 @@ export async function beginSegment(disk: Disk, segment: NewSegment, file: DiskFi
     throw error
   }
   return { file, sequence, sectors, seed: header.seed, link: header.seed, sector: 1 }
-}
-
-/** The file for the next segment. It is filled with zeros while the current segment is in use, so that no batch waits for it. */
-class SpareSegment {
-  readonly #disk: Disk
-  readonly #sectors: number
-  #prepared: Promise<DiskFile | undefined> | undefined
-
-  constructor(disk: Disk, sectors: number) {
-    this.#disk = disk
-    this.#sectors = sectors
-  }
-
-  /** Works in the background. After a failure `take` tries again. */
-  prepare(sequence: number): void {
-    this.#prepared ??= createZeroed(this.#disk, sequence, this.#sectors).catch(() => undefined)
-  }
-
-  /** Returns a file of at least `sectors`. */
-  async take(sequence: number, sectors: number): Promise<DiskFile> {
-    const prepared = await this.#prepared
-    this.#prepared = undefined
-    if (prepared && sectors <= this.#sectors) return prepared
-    await prepared?.close()
-    return await createZeroed(this.#disk, sequence, Math.max(sectors, this.#sectors))
-  }
-
-  async close(): Promise<void> {
-    const prepared = await this.#prepared
-    await prepared?.close()
-  }
-}
-
-/** Creates a file of zeros under the segment's temporary name. Its content and size are durable when this resolves. */
-export async function createZeroed(disk: Disk, sequence: number, sectors: number): Promise<DiskFile> {
-  const name = temporary(segmentName(sequence))
-  const file = await disk.create(name)
-  try {
-    await file.preallocate(sectors * SECTOR)
-    await file.sync()
-    return file
-  } catch (error) {
-    await file.close()
-    await disk.remove(name).catch(() => undefined) // frees room on a full disk; otherwise the next start removes it
-    throw error
-  }
 }

@@ -1,9 +1,9 @@
 import { crc32 } from 'node:zlib'
 import { asBuffer, readWhole, writeWholes } from '../core/encoding.ts'
 import type { LogIndex, MemberId, SnapshotMeta, Term } from '../core/entry.ts'
-import type { Disk, DiskFile } from './disk.ts'
+import type { DiskFile } from './disk.ts'
 import { damaged, type Refusal, refused } from './failure.ts'
-import { checkOrigin, FORMAT_VERSION, type Identity, type Origin, snapshotName, temporary } from './files.ts'
+import { checkOrigin, FORMAT_VERSION, type Identity, type Origin, snapshotName } from './files.ts'
 
 /**
  * A snapshot file consists of a header, chunks and an end.
@@ -37,47 +37,36 @@ export const MAX_CONFIGURATION_BYTES: number = 1024 * 1024
 export const MAX_CHUNK_BYTES: number = 1024 * 1024
 
 /** A file gets its name only when all of it is durable, so it is never torn. */
-export async function readSnapshotHeader(disk: Disk, identity: Identity, index: number): Promise<SnapshotHeader | Refusal> {
+export async function readSnapshotHeader(file: DiskFile, identity: Identity, index: number): Promise<SnapshotHeader | Refusal> {
   const name = snapshotName(index)
-  const file = await disk.open(name)
-  try {
-    const length = headerLength(asBuffer(await file.read(0, HEADER_BYTES)))
-    const bytes = asBuffer(await file.read(0, length ?? 0))
-    const header = length === bytes.length ? decodeHeader(bytes) : 'damaged'
-    if (header === 'damaged') return damaged(name, 0, 'The header is not what was written')
-    const refusal = checkOrigin(header, identity, { file: name, offset: 0 })
-    if (refusal || header === 'other version') return refusal ?? damaged(name, 0, 'The header is of an unknown version')
-    if (header.meta.index !== index)
-      return damaged(name, 0, `The file is the snapshot at ${header.meta.index} under another name`)
-    return header
-  } finally {
-    await file.close()
-  }
+  const length = headerLength(asBuffer(await file.read(0, HEADER_BYTES)))
+  const bytes = asBuffer(await file.read(0, length ?? 0))
+  const header = length === bytes.length ? decodeHeader(bytes) : 'damaged'
+  if (header === 'damaged') return damaged(name, 0, 'The header is not what was written')
+  const refusal = checkOrigin(header, identity, { file: name, offset: 0 })
+  if (refusal || header === 'other version') return refusal ?? damaged(name, 0, 'The header is of an unknown version')
+  if (header.meta.index !== index) return damaged(name, 0, `The file is the snapshot at ${header.meta.index} under another name`)
+  return header
 }
 
 /** The data of the chunks. Each chunk is checked before it is returned; throws `LOG_DAMAGED` if one is not what was written. */
-export async function* readChunks(disk: Disk, header: SnapshotHeader): AsyncGenerator<Buffer, void, void> {
+export async function* readChunks(file: DiskFile, header: SnapshotHeader): AsyncGenerator<Buffer, void, void> {
   const name = snapshotName(header.meta.index)
-  const file = await disk.open(name)
   let [at, checksum, chunks, total] = [header.bytes, header.checksum, 0, 0]
-  try {
-    let head = asBuffer(await file.read(at, CHUNK_HEAD))
-    while (head.length === CHUNK_HEAD && head.readUInt32LE(0) !== END) {
-      const length = head.readUInt32LE(0)
-      if (length > MAX_CHUNK_BYTES) throw refused(damaged(name, at, 'A chunk is longer than any that is written'))
-      // Together with the head of the next chunk, so that each chunk takes one read.
-      const read = asBuffer(await file.read(at + CHUNK_HEAD, length + CHUNK_HEAD))
-      const data = read.subarray(0, length)
-      checksum = checksumOf(head, data, checksum)
-      if (checksum !== head.readUInt32LE(4)) throw refused(damaged(name, at, 'A chunk is not what was written'))
-      yield data
-      ;[at, chunks, total, head] = [at + CHUNK_HEAD + length, chunks + 1, total + length, read.subarray(length)]
-    }
-    const problem = await checkEnd(file, head, { at, checksum, chunks, total })
-    if (problem) throw refused(damaged(name, at, problem))
-  } finally {
-    await file.close()
+  let head = asBuffer(await file.read(at, CHUNK_HEAD))
+  while (head.length === CHUNK_HEAD && head.readUInt32LE(0) !== END) {
+    const length = head.readUInt32LE(0)
+    if (length > MAX_CHUNK_BYTES) throw refused(damaged(name, at, 'A chunk is longer than any that is written'))
+    // Together with the head of the next chunk, so that each chunk takes one read.
+    const read = asBuffer(await file.read(at + CHUNK_HEAD, length + CHUNK_HEAD))
+    const data = read.subarray(0, length)
+    checksum = checksumOf(head, data, checksum)
+    if (checksum !== head.readUInt32LE(4)) throw refused(damaged(name, at, 'A chunk is not what was written'))
+    yield data
+    ;[at, chunks, total, head] = [at + CHUNK_HEAD + length, chunks + 1, total + length, read.subarray(length)]
   }
+  const problem = await checkEnd(file, head, { at, checksum, chunks, total })
+  if (problem) throw refused(damaged(name, at, problem))
 }
 
 interface ReadSoFar {
@@ -101,65 +90,49 @@ async function checkEnd(file: DiskFile, head: Buffer, { at, checksum, chunks, to
 export type Slices = AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 
 /**
- * Writes a snapshot under a temporary name, and renames the file when all of it is durable.
- *
  * Each chunk is a durable write. With a single sync at the end the disk would write everything at once, and the log's own writes
  * would wait for it.
  */
 export async function writeSnapshot(
-  disk: Disk,
+  file: DiskFile,
   { identity, meta, sliceBytes }: { readonly identity: Identity; readonly meta: SnapshotMeta; readonly sliceBytes: number },
   slices: Slices,
-): Promise<void> {
-  const name = snapshotName(meta.index)
-  let written = temporary(name)
-  const file = await disk.create(written)
-  try {
-    try {
-      await writeContent(file, encodeHeader(identity, meta), regroup(slices, sliceBytes))
-      await file.sync()
-    } finally {
-      await file.close()
-    }
-    await disk.rename(written, name)
-    written = name
-    await disk.syncDirectory()
-  } catch (error) {
-    await disk.remove(written).catch(() => undefined) // otherwise the next start removes it
-    throw error
-  }
-}
-
-async function writeContent(file: DiskFile, header: Encoded, parts: AsyncIterable<Uint8Array>): Promise<void> {
+): Promise<SnapshotHeader> {
+  const header = encodeHeader(identity, meta)
   let [at, checksum, chunks, total] = [header.bytes.length, header.checksum, 0, 0]
   await file.writeDurably(0, header.bytes)
-  for await (const part of parts) {
-    const chunk = encodeChunk(part.length, part, checksum)
-    await file.writeDurably(at, chunk.bytes)
-    ;[at, checksum, chunks, total] = [at + chunk.bytes.length, chunk.checksum, chunks + 1, total + part.length]
+  for await (const chunk of regroup(slices, sliceBytes)) {
+    const length = chunk.length - CHUNK_HEAD
+    checksum = seal(chunk, length, checksum)
+    await file.writeDurably(at, chunk)
+    ;[at, chunks, total] = [at + chunk.length, chunks + 1, total + length]
   }
-  const end = Buffer.alloc(END_BYTES)
-  writeWholes(end, [chunks, total], 0)
-  await file.writeDurably(at, encodeChunk(END, end, checksum).bytes)
+  const end = Buffer.alloc(CHUNK_HEAD + END_BYTES)
+  writeWholes(end, [chunks, total], CHUNK_HEAD)
+  seal(end, END, checksum)
+  await file.writeDurably(at, end)
+  await file.sync()
+  return { ...identity, version: FORMAT_VERSION, meta, bytes: header.bytes.length, checksum: header.checksum }
 }
 
-/** Joins and splits slices into parts of `bytes` each: one durable write for each record would take minutes. */
-async function* regroup(slices: Slices, bytes: number): AsyncGenerator<Uint8Array, void, void> {
-  let collected: Uint8Array[] = []
-  let size = 0
+/**
+ * Joins and splits slices into chunks of `bytes` each: one durable write for each record would take minutes. All chunks are the same
+ * buffer, with space for the head, so that a snapshot makes no garbage.
+ */
+async function* regroup(slices: Slices, bytes: number): AsyncGenerator<Buffer, void, void> {
+  const chunk = Buffer.allocUnsafe(CHUNK_HEAD + bytes)
+  let size = CHUNK_HEAD
   for await (const slice of slices) {
     for (let at = 0; at < slice.length; ) {
-      const part = slice.subarray(at, at + bytes - size)
-      collected.push(part)
-      size += part.length
-      at += part.length
-      if (size < bytes) continue
-      yield collected.length === 1 ? part : Buffer.concat(collected, size)
-      collected = []
-      size = 0
+      const copied = asBuffer(slice).copy(chunk, size, at)
+      size += copied
+      at += copied
+      if (size < chunk.length) continue
+      yield chunk
+      size = CHUNK_HEAD
     }
   }
-  if (size > 0) yield Buffer.concat(collected, size)
+  if (size > CHUNK_HEAD) yield chunk.subarray(0, size)
 }
 
 interface Encoded {
@@ -209,14 +182,12 @@ function decodeHeader(header: Buffer): SnapshotHeader | 'damaged' | 'other versi
   }
 }
 
-/** `length` is that of `data`, or `END`. */
-function encodeChunk(length: number, data: Uint8Array, previous: number): Encoded {
-  const bytes = Buffer.allocUnsafe(CHUNK_HEAD + data.length)
-  bytes.writeUInt32LE(length, 0)
-  bytes.set(data, CHUNK_HEAD)
-  const checksum = checksumOf(bytes, data, previous)
-  bytes.writeUInt32LE(checksum, 4)
-  return { bytes, checksum }
+/** Fills in the chunk's head and returns its checksum. `length` is that of its data, or `END`. */
+function seal(chunk: Buffer, length: number, previous: number): number {
+  chunk.writeUInt32LE(length, 0)
+  const checksum = checksumOf(chunk, chunk.subarray(CHUNK_HEAD), previous)
+  chunk.writeUInt32LE(checksum, 4)
+  return checksum
 }
 
 const checksumOf = (head: Buffer, data: Uint8Array, previous: number): number => crc32(data, crc32(head.subarray(0, 4), previous))

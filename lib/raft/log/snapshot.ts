@@ -1,57 +1,79 @@
 import type { SnapshotMeta } from '../core/entry.ts'
 import type { Disk } from './disk.ts'
-import { assertUsage, isRefusal, refused } from './failure.ts'
-import { type Identity, snapshotName } from './files.ts'
-import {
-  MAX_CONFIGURATION_BYTES,
-  readChunks,
-  readSnapshotHeader,
-  type Slices,
-  type SnapshotHeader,
-  writeSnapshot,
-} from './snapshot-file.ts'
+import { assertUsage, ignoreShortage } from './failure.ts'
+import { type Identity, snapshotName, temporary } from './files.ts'
+import { HeldSnapshot } from './held-snapshot.ts'
+import { MAX_CONFIGURATION_BYTES, type Slices, type SnapshotHeader, writeSnapshot } from './snapshot-file.ts'
 
 export interface SnapshotSettings {
   readonly identity: Identity
   readonly sliceBytes: number
 }
 
-/** The latest snapshot on the disk. At most one more is being written. */
+/** The latest snapshot on the disk. A new one is written under a temporary name, and renamed when all of it is durable. */
 export class Snapshots {
   readonly #disk: Disk
   readonly #settings: SnapshotSettings
-  #current: SnapshotHeader | undefined
+  #current: HeldSnapshot | undefined
   #isWriting = false
-  /** How many readers are about to open the snapshot at an index. */
-  readonly #opening = new Map<number, number>()
+  /** Numbers the temporary files: a snapshot may be received while one at the same index is taken. */
+  #staged = 0
 
-  constructor(disk: Disk, settings: SnapshotSettings, current: SnapshotHeader | undefined) {
+  constructor(disk: Disk, settings: SnapshotSettings) {
     this.#disk = disk
     this.#settings = settings
-    this.#current = current
   }
 
   get current(): SnapshotMeta | undefined {
     return this.#current?.meta
   }
 
-  /** Resolves when the snapshot is durable and has replaced the older one. */
-  async write(meta: SnapshotMeta, slices: Slices): Promise<void> {
-    assertUsage(!this.#isWriting, () => 'a second snapshot while one is being written')
-    assertValidMeta(meta, this.#current?.meta)
-    this.#isWriting = true
+  get bytes(): number {
+    return this.#current?.bytes ?? 0
+  }
+
+  async resume(header: SnapshotHeader): Promise<void> {
+    const name = snapshotName(header.meta.index)
+    const file = await this.#disk.open(name)
+    this.#current = new HeldSnapshot(this.#disk, { name, file, header, bytes: await file.size() })
+  }
+
+  async stage(meta: SnapshotMeta, slices: Slices): Promise<HeldSnapshot> {
+    const { length } = meta.configuration
+    assertUsage(length <= MAX_CONFIGURATION_BYTES, () => `a configuration of ${length} bytes is too large`)
+    const name = temporary(snapshotName(++this.#staged))
+    const file = await this.#disk.create(name)
     try {
-      const { identity, sliceBytes } = this.#settings
-      await writeSnapshot(this.#disk, { identity, meta, sliceBytes }, slices)
-      const header = await readSnapshotHeader(this.#disk, identity, meta.index)
-      if (isRefusal(header)) throw refused(header)
-      const older = this.#current
-      this.#current = header
-      // If a reader is about to open the older one, the reader removes it.
-      if (older && !this.#opening.has(older.meta.index)) await this.#disk.remove(snapshotName(older.meta.index))
+      const header = await writeSnapshot(file, { ...this.#settings, meta }, slices)
+      return new HeldSnapshot(this.#disk, { name, file, header, bytes: await file.size() })
+    } catch (error) {
+      await file.close()
+      await this.#disk.remove(name).catch(() => undefined) // otherwise the next start removes it
+      throw error
+    }
+  }
+
+  /** Resolves when the snapshot is durable and has replaced the older one. */
+  async write(meta: SnapshotMeta, data: Slices | HeldSnapshot): Promise<void> {
+    const older = this.#current
+    assertUsage(!this.#isWriting, () => 'a second snapshot while one is being written')
+    assertUsage(meta.index > (older?.meta.index ?? 0), () => `a snapshot at ${meta.index} after one at ${older?.meta.index}`)
+    this.#isWriting = true
+    let staged: HeldSnapshot | undefined
+    try {
+      staged = data instanceof HeldSnapshot ? data.hold() : await this.stage(meta, data)
+      await staged.publish()
+      this.#current = staged.hold()
+      if (older) await this.#retire(older)
     } finally {
       this.#isWriting = false
+      await staged?.release()
     }
+  }
+
+  async #retire(older: HeldSnapshot): Promise<void> {
+    await older.release()
+    await this.#disk.remove(snapshotName(older.meta.index)).catch(ignoreShortage)
   }
 
   /**
@@ -59,37 +81,10 @@ export class Snapshots {
    * that stops before the end must call `return()`.
    */
   async *read(): AsyncGenerator<Uint8Array, void, void> {
-    const header = this.#current
-    if (!header) return
-    const chunks = readChunks(this.#disk, header)
-    try {
-      const first = await this.#open(header.meta.index, chunks)
-      if (first.done) return
-      yield first.value
-      yield* chunks
-    } finally {
-      await chunks.return()
-    }
+    if (this.#current) yield* this.#current.read()
   }
 
-  /** An open file can be removed and still be read. A file that is about to be opened must not be removed. */
-  async #open(index: number, chunks: AsyncGenerator<Uint8Array, void, void>): Promise<IteratorResult<Uint8Array, void>> {
-    this.#opening.set(index, (this.#opening.get(index) ?? 0) + 1)
-    try {
-      return await chunks.next()
-    } finally {
-      const others = (this.#opening.get(index) ?? 1) - 1
-      this.#opening.set(index, others)
-      if (others === 0) {
-        this.#opening.delete(index)
-        if (this.#current?.meta.index !== index) await this.#disk.remove(snapshotName(index))
-      }
-    }
+  async close(): Promise<void> {
+    await this.#current?.release()
   }
-}
-
-function assertValidMeta(meta: SnapshotMeta, older: SnapshotMeta | undefined): void {
-  const bytes = meta.configuration.length
-  assertUsage(bytes <= MAX_CONFIGURATION_BYTES, () => `a configuration of ${bytes} bytes; ${MAX_CONFIGURATION_BYTES} is the most`)
-  assertUsage(meta.index > (older?.index ?? 0), () => `a snapshot at ${meta.index}, but there is one at ${older?.index}`)
 }

@@ -1,9 +1,6 @@
-import { type Configuration, encodeConfiguration, type Snapshot } from '../core/configuration.ts'
+import type { Configuration } from '../core/configuration.ts'
 import { type Entry, isConfChange, type LogIndex } from '../core/entry.ts'
-import { invariant } from '../core/invariant.ts'
 import type { MsgStorageApply, MsgStorageApplyResp } from '../core/messages.ts'
-import type { RaftLog } from '../log/log.ts'
-import type { Durable } from './log-writer.ts'
 import type { Answer } from './outcomes.ts'
 import type { MonotonicClock, NodeObserver } from './ports.ts'
 import type { ReplicatedState } from './state.ts'
@@ -94,21 +91,3 @@ export class Applier {
 export const isBatch = (entry: Entry): boolean => !isConfChange(entry) && entry.data.length > 0
 
 const NO_ANSWERS: readonly Answer[] = Object.freeze([])
-
-export interface Installation {
-  readonly log: RaftLog
-  readonly applier: Applier
-  readonly pieces: readonly Uint8Array[] | undefined
-}
-
-/** The log first: after a crash in between, the state is restored from the snapshot in the log. */
-export async function installSnapshot(
-  { log, applier, pieces }: Installation,
-  snapshot: Snapshot,
-  follows: Durable,
-): Promise<void> {
-  invariant(pieces !== undefined, () => `the data of the snapshot at ${snapshot.index} is missing`)
-  const { index, term, configuration } = snapshot
-  await log.installSnapshot({ index, term, configuration: encodeConfiguration(configuration) }, pieces, follows)
-  await applier.restore({ index, configuration }, pieces)
-}

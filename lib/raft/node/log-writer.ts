@@ -1,8 +1,9 @@
 import type { Snapshot } from '../core/configuration.ts'
-import type { Entry, HardState, LogIndex } from '../core/entry.ts'
+import { dataBytesOf, type Entry, type HardState, type LogIndex } from '../core/entry.ts'
 import type { MsgStorageAppend } from '../core/messages.ts'
-import { isLogFailure } from '../log/failure.ts'
+import { isLogFailure, type Shortage } from '../log/failure.ts'
 import type { RaftLog } from '../log/log.ts'
+import type { Tasks } from './room/tasks.ts'
 
 export interface LogWriterPorts {
   readonly log: RaftLog
@@ -11,7 +12,7 @@ export interface LogWriterPorts {
   /** `work` is durable: its responses may be sent. */
   readonly written: (work: MsgStorageAppend) => void
   readonly changed: () => void
-  readonly failed: (error: unknown) => void
+  readonly tasks: Tasks
 }
 
 export interface Durable {
@@ -21,6 +22,8 @@ export interface Durable {
 
 /** Far below the largest batch that the log accepts. */
 const MAX_WRITE_BYTES = 8 * 1024 * 1024
+/** Beyond it, responses that come without anything to write are dropped, as the network might drop them. */
+const MAX_QUEUED = 256
 
 /**
  * Carries out the protocol's writes in order, one at a time. The writes that arrive meanwhile are joined into the next one (group
@@ -31,7 +34,8 @@ export class LogWriter {
   #queue: MsgStorageAppend[] = []
   #busy = false
   #stopped = false
-  #full = false
+  #shortage: Shortage | undefined
+  #stalledTicks = 0
   /** A new commit index alone needs no write of its own. It is written with the next one. */
   #deferred: HardState | undefined
 
@@ -43,9 +47,22 @@ export class LogWriter {
     return this.#busy || this.#queue.length > 0
   }
 
-  /** The disk has no room. Nothing is written or acknowledged until a retry succeeds. */
+  /** There is a shortage. Nothing is written or acknowledged until a retry succeeds. */
   get isFull(): boolean {
-    return this.#full
+    return this.#shortage !== undefined
+  }
+
+  get shortage(): Shortage | undefined {
+    return this.#shortage
+  }
+
+  /** Ticks since it was last idle or ended a write. */
+  get stalledTicks(): number {
+    return this.#stalledTicks
+  }
+
+  get queuedBytes(): number {
+    return this.#queue.reduce((sum, { entries }) => sum + dataBytesOf(entries), 0)
   }
 
   get isInstalling(): boolean {
@@ -53,13 +70,19 @@ export class LogWriter {
   }
 
   enqueue(work: MsgStorageAppend): void {
+    // While the disk is full or hangs, each heartbeat leads to one more. Entries are limited by the leader's flow control.
+    if (this.#queue.length >= MAX_QUEUED && work.entries.length === 0 && !work.hardState && !work.snapshot) return
     this.#queue.push(work)
-    if (!this.#full) this.#start()
+    if (!this.isFull) this.#start()
+  }
+
+  tick(): void {
+    this.#stalledTicks = this.isBusy ? this.#stalledTicks + 1 : 0
   }
 
   /** After the disk was full: tries again. */
   retry(): void {
-    if (this.#full) this.#start()
+    if (this.isFull) this.#start()
   }
 
   stop(): void {
@@ -70,7 +93,7 @@ export class LogWriter {
   #start(): void {
     if (this.#busy || this.#stopped || this.#queue.length === 0) return
     this.#busy = true
-    this.#run().catch((error: unknown) => this.#ports.failed(error))
+    this.#ports.tasks.add(this.#run())
   }
 
   async #run(): Promise<void> {
@@ -81,11 +104,12 @@ export class LogWriter {
       } catch (error) {
         if (this.#stopped) return
         if (!isLogFailure(error, 'LOG_FULL')) throw error
-        this.#full = true
+        this.#shortage = error.shortage ?? 'room'
         break
       }
       if (this.#stopped) return
-      this.#full = false
+      this.#shortage = undefined
+      this.#stalledTicks = 0
       this.#queue.splice(0, works.length)
       for (const work of works) this.#ports.written(work)
       this.#ports.changed()

@@ -1,24 +1,23 @@
-import { isSoleVoter, membersOf, type Snapshot } from '../core/configuration.ts'
+import { isSoleVoter, membersOf } from '../core/configuration.ts'
 import { type Entry, type HardState, type MemberId, NONE } from '../core/entry.ts'
 import type { StableLog } from '../core/log.ts'
 import type { ConfChange } from '../core/membership-change.ts'
-import type { Message, MsgSnap, StorageResponse } from '../core/messages.ts'
+import type { Message, StorageResponse } from '../core/messages.ts'
 import { RaftCore } from '../core/raft-core.ts'
 import type { Ready } from '../core/ready.ts'
 import type { RaftStatus } from '../core/status.ts'
 import type { GroupRecord } from '../group/record.ts'
 import type { RaftLog } from '../log/log.ts'
 import { Admission } from './admission.ts'
-import { type AppliedTo, Applier, installSnapshot, isBatch } from './applier.ts'
+import { type AppliedTo, Applier, isBatch } from './applier.ts'
 import { Callbacks } from './callbacks.ts'
 import { ClusterTime } from './cluster-time.ts'
-import { type Durable, LogWriter } from './log-writer.ts'
 import { Office } from './office.ts'
 import { type NodeOptions, type NodeSettings, nodeSettings } from './options.ts'
 import { type Answer, type ChangeDone, type CommandDone, notExecuted } from './outcomes.ts'
 import type { NodeObserver, PeerMessage } from './ports.ts'
 import { type ReadDone, Reads } from './reads.ts'
-import { SnapshotReceiver, SnapshotSender, SnapshotTaker } from './snapshots.ts'
+import { LogRoom } from './room/room.ts'
 import { StableView } from './stable-view.ts'
 import type { ReplicatedState } from './state.ts'
 import { type Leadership, Versions } from './versions.ts'
@@ -46,29 +45,20 @@ export class RaftNode {
   readonly durable: StableLog
   readonly #options: NodeOptions
   readonly #settings: NodeSettings
-  readonly #log: RaftLog
   readonly #state: ReplicatedState
   readonly #core: RaftCore
   readonly #time: ClusterTime
-  readonly #writer: LogWriter
+  readonly #room: LogRoom
   readonly #applier: Applier
-  readonly #taker: SnapshotTaker
-  readonly #sender: SnapshotSender
-  readonly #receiver: SnapshotReceiver
   readonly #admission: Admission
   readonly #office: Office
   readonly #callbacks: Callbacks
   readonly #reads: Reads
   readonly #versions: Versions
-  /** The data of received snapshots, kept as long as the protocol refers to them. */
-  readonly #received = new WeakMap<Snapshot, readonly Uint8Array[]>()
   readonly #stopTicks: () => void
   #tick = 0
-  /** The last tick in which the disk was idle or ended a write. */
-  #diskTick = 0
   #scheduled = false
   #stopped = false
-  #wasFull = false
   #failure: unknown
   /** Called once if this member can't continue: its disk has failed, or an invariant is broken. The process has to end. */
   onFailure: ((error: unknown) => void) | undefined
@@ -76,12 +66,10 @@ export class RaftNode {
   constructor(options: NodeOptions, { log, state, at, hardState }: NodeParts) {
     const { id, network, loop, clock, random } = options
     const settings = nodeSettings(options)
-    const failed = (error: unknown): void => this.#fail(error)
     this.id = id
     this.#options = options
     this.#settings = settings
     this.#callbacks = new Callbacks(options.observer)
-    this.#log = log
     this.#state = state
     this.durable = new StableView(log)
     this.#core = new RaftCore({
@@ -108,28 +96,19 @@ export class RaftNode {
       },
       at,
     )
-    this.#writer = new LogWriter({
+    this.#room = new LogRoom({
       log,
-      install: (snapshot, follows) => this.#install(snapshot, follows),
-      written: ({ responses }) => {
-        this.#diskTick = this.#tick
-        for (const response of responses) this.#deliver(response)
-      },
-      changed: () => this.#wake(),
-      failed,
-    })
-    const taken = (index: AppliedTo['index']): void => this.#observer.snapshotTaken?.(index)
-    this.#taker = new SnapshotTaker({ log, settings, taken, failed })
-    const ended = (to: MemberId, how: 'delivered' | 'failed'): void => {
-      this.#core.reportSnapshot(to, how)
-      this.#wake()
-    }
-    this.#sender = new SnapshotSender({ log, network, settings, ended, failed }, random.fraction())
-    this.#receiver = new SnapshotReceiver({
-      id,
+      state,
       network,
       settings,
-      complete: (message, pieces) => this.#receiveSnapshot(message, pieces),
+      random,
+      core: this.#core,
+      applier: this.#applier,
+      observer: this.#observer,
+      deliver: (message) => this.#deliver(message),
+      installed: (index) => this.#onInstalled(index),
+      changed: () => this.#wake(),
+      failed: (error) => this.#fail(error),
     })
     const lead = (): MemberId => (this.#stopped ? NONE : this.#office.hint)
     this.#admission = new Admission({ core: this.#core, clock, settings, limits: state.group.limits, lead })
@@ -147,7 +126,7 @@ export class RaftNode {
   submit(command: Uint8Array, done: CommandDone, timeoutMs?: number): void {
     const answer = this.#callbacks.safe(done)
     if (this.#stopped) answer(notExecuted('not-leader', NONE))
-    else if (this.#writer.isFull) answer(notExecuted('disk-full', this.#office.hint))
+    else if (this.#room.writer.isFull) answer(notExecuted('disk-full', this.#office.hint))
     else this.#admission.add(command, answer, timeoutMs)
     this.#wake()
   }
@@ -178,8 +157,7 @@ export class RaftNode {
   receive(message: PeerMessage): void {
     if (this.#stopped) return
     this.#guard(() => {
-      if (message.type === 'SnapshotPart') this.#receiver.handle(message)
-      else if (message.type === 'SnapshotPartResp') this.#sender.handle(message)
+      if (message.type === 'SnapshotPart' || message.type === 'SnapshotPartResp') this.#room.handle(message)
       else if (message.type === 'VersionQuestion') this.#versions.handleQuestion(message)
       else if (message.type === 'VersionAnswer') this.#versions.handleAnswer(message)
       else this.#core.step(message)
@@ -209,18 +187,17 @@ export class RaftNode {
     return this.#failure
   }
 
-  /** Answers the waiting clients, with `unknown` where the outcome is unknown. Closes the log after the last write. */
+  /** Answers the waiting clients, with `unknown` where the outcome is unknown. Resolves when all files are closed. */
   async stop(): Promise<void> {
     this.#end()
-    await this.#log.close()
+    await this.#room.close()
   }
 
   #end(): void {
     if (this.#stopped) return
     this.#stopped = true
     this.#stopTicks()
-    this.#writer.stop()
-    this.#sender.dropAll()
+    this.#room.stop()
     this.#admission.stop()
     this.#reads.stop()
   }
@@ -256,36 +233,25 @@ export class RaftNode {
 
   /** False while the disk is full, or a write has taken longer than an election timeout. */
   get #canWrite(): boolean {
-    return !this.#writer.isFull && this.#tick - this.#diskTick <= this.#core.electionTicks
+    return !this.#room.writer.isFull && this.#room.writer.stalledTicks <= this.#core.electionTicks
   }
 
   #onTick(): void {
     if (this.#stopped) return
     this.#tick++
-    if (!this.#writer.isBusy) this.#diskTick = this.#tick
     this.#guard(() => {
       this.#readClock()
       // A member that can't write can't vote for itself either, so it starts no election.
-      if (!this.#writer.isFull || this.#office.role === 'leader') this.#core.tick()
-      this.#sender.tick()
+      if (!this.#room.writer.isFull || this.#office.role === 'leader') this.#core.tick()
+      this.#room.tick()
       if (this.#office.canStamp) this.#versions.tick(this.#leadership)
       if (!this.#canWrite) this.#office.handOver()
       this.#options.onTick?.()
       this.#admission.expire()
       this.#reads.expire(this.#tick, this.#office.hint)
-      this.#handleFullDisk()
+      if (this.#room.writer.isFull) this.#admission.refuseQueued('disk-full')
     })
     this.#wake()
-  }
-
-  /** While the disk is full, the queued commands are refused. Reads are still answered. */
-  #handleFullDisk(): void {
-    const { isFull } = this.#writer
-    if (isFull !== this.#wasFull) this.#observer.full?.(isFull)
-    this.#wasFull = isFull
-    if (!isFull) return
-    this.#admission.refuseQueued('disk-full')
-    this.#writer.retry()
   }
 
   #turn(): void {
@@ -303,7 +269,7 @@ export class RaftNode {
     if (this.#applier.isPaused) return
     const awaitsStamp = this.#office.role === 'leader' && this.#time.isVague && this.#canWrite
     if (!awaitsStamp) this.#reads.serve(this.#applier.at.index, this.#time.told)
-    if (!this.#writer.isInstalling) this.#taker.takeIfDue({ ...this.#applier.at, pieces: () => this.#state.snapshot() })
+    this.#room.tidy()
   }
 
   /** Passes what the clients ask for to the protocol. */
@@ -315,7 +281,7 @@ export class RaftNode {
 
   /** One entry in a turn. During a write the leader waits for more commands, until there are enough for an entry. */
   #propose(): void {
-    if (this.#writer.isBusy && !(this.#admission.hasFullBatch && this.#canWrite)) return
+    if (this.#room.writer.isBusy && !(this.#admission.hasFullBatch && this.#canWrite)) return
     if (!this.#admission.hasQueued && !this.#isTimeDue() && !this.#versions.isDue(this.#leadership)) return
     const version = this.#versions.next(this.#leadership)
     const index = this.#admission.propose({ timeMs: this.#time.ms, version })
@@ -343,12 +309,12 @@ export class RaftNode {
   /** As `Ready` states it for asynchronous storage. */
   #handleReady(ready: Ready): void {
     if (this.#office.follow(ready)) {
-      this.#sender.dropAll()
+      this.#room.leaderChanged()
       this.#time.forgetStamps()
       this.#reads.leaderChanged(this.#office.hint)
     }
     for (const message of ready.messages) this.#send(message)
-    if (ready.storageAppend) this.#writer.enqueue(ready.storageAppend)
+    if (ready.storageAppend) this.#room.writer.enqueue(ready.storageAppend)
     if (ready.storageApply) this.#applier.enqueue(ready.storageApply)
     for (const readState of ready.readStates) this.#reads.handleReadState(readState)
   }
@@ -361,7 +327,7 @@ export class RaftNode {
   }
 
   #send(message: Message): void {
-    if (message.type === 'MsgSnap') this.#sender.begin(message)
+    if (message.type === 'MsgSnap') this.#room.send(message)
     else this.#options.network.send(message)
   }
 
@@ -371,16 +337,8 @@ export class RaftNode {
     this.#wake()
   }
 
-  #receiveSnapshot(message: MsgSnap, pieces: readonly Uint8Array[]): void {
-    this.#received.set(message.snapshot, pieces)
-    this.#core.step(message)
-  }
-
-  async #install(snapshot: Snapshot, follows: Durable): Promise<void> {
-    await this.#taker.idle()
-    const pieces = this.#received.get(snapshot)
-    await installSnapshot({ log: this.#log, applier: this.#applier, pieces }, snapshot, follows)
+  #onInstalled(index: AppliedTo['index']): void {
     this.#time.resetTo(this.#state.timeMs)
-    this.#admission.snapshotInstalled(snapshot.index)
+    this.#admission.snapshotInstalled(index)
   }
 }

@@ -2,6 +2,7 @@ import { type Configuration, decodeConfiguration, encodeConfiguration, NO_MEMBER
 import { type HardState, type LogIndex, NO_INDEX, type SnapshotMeta, type Term } from '../core/entry.ts'
 import type { RaftLog } from '../log/log.ts'
 import { openLog } from '../log/open.ts'
+import type { Restore } from '../log/recovery.ts'
 import type { AppliedTo } from './applier.ts'
 import { type NodeParts, RaftNode } from './node.ts'
 import { type NodeOptions, nodeSettings } from './options.ts'
@@ -27,12 +28,15 @@ export async function openNode(options: NodeOptions): Promise<RaftNode> {
 export async function readParts(options: NodeOptions): Promise<NodeParts> {
   const { group, id, disk, start } = options
   const emptyDisk = start === 'resume' ? 'refuse' : 'create'
-  const log = await openLog(disk, { clusterId: group.clusterId, memberId: id }, { ...options.log, emptyDisk })
+  const state = new ReplicatedState(options.machine, nodeSettings(options), group)
+  const restore: Restore = (chunks) => state.restore(chunks)
+  const log = await openLog(disk, { clusterId: group.clusterId, memberId: id }, { ...options.log, emptyDisk, restore })
   try {
-    const state = new ReplicatedState(options.machine, nodeSettings(options), group)
+    const isRestored = log.snapshot !== undefined
     if (start === 'found' && isNew(log)) await found(log, state, options)
-    const at = await restore(log, state)
-    return { log, state, at, hardState: log.hardState }
+    const chunks = log.readSnapshot()
+    if (!isRestored) await restore(chunks).finally(() => chunks.return())
+    return { log, state, at: appliedTo(log.snapshot), hardState: log.hardState }
   } catch (error) {
     await log.close()
     throw error
@@ -49,9 +53,7 @@ async function found(log: RaftLog, state: ReplicatedState, { group, founding }: 
   await log.installSnapshot(meta, state.founding(founding?.pieces ?? []), { hardState })
 }
 
-async function restore(log: RaftLog, state: ReplicatedState): Promise<AppliedTo> {
-  const meta = log.snapshot
-  await state.restore(log.readSnapshot())
+function appliedTo(meta: SnapshotMeta | undefined): AppliedTo {
   if (!meta) return { index: NO_INDEX, configuration: NO_MEMBERS }
   return { index: meta.index, configuration: decodeConfiguration(meta.configuration) }
 }

@@ -4,9 +4,10 @@ import type { GroupRecord } from '../group/record.ts'
 import type { Disk } from '../log/disk.ts'
 import type { LogOptions } from '../log/open.ts'
 import type { Loop, MonotonicClock, Network, NodeObserver, RandomSource, StateMachine } from './ports.ts'
+import { ROOM_DEFAULTS, type RoomSettings } from './room/settings.ts'
 import { FIRST_VERSION } from './versions.ts'
 
-export interface NodeSettings {
+export interface NodeSettings extends RoomSettings {
   readonly tickMs: number
   /** Commands without an answer, and their bytes. Further ones are answered `overloaded`. */
   readonly maxPendingCommands: number
@@ -21,16 +22,6 @@ export interface NodeSettings {
   readonly maxApplyMs: number
   /** Entries applied in one turn of the loop, so that messages are handled in between. */
   readonly maxApplyPerTurn: number
-  /** Entries between two snapshots. */
-  readonly snapshotEntries: number
-  /** Entries kept before a snapshot, for followers that are a little behind. */
-  readonly keepEntries: number
-  /** Ticks without a response after which a part of a snapshot is sent again. */
-  readonly partRetryTicks: number
-  /** After this many attempts to send one part, the transfer has failed. */
-  readonly maxPartAttempts: number
-  /** A larger snapshot is not received. */
-  readonly maxSnapshotBytes: number
   /** The most that cluster time advances at one reading of the clock, so that a pause does not make everything expire at once. */
   readonly maxTimeStepMs: number
   /** How much faster or slower than real time a member's monotonic clock may run, as a fraction. */
@@ -70,10 +61,11 @@ export interface NodeOptions extends Partial<NodeSettings> {
   /** Runs in each tick. What it throws stops the member. */
   readonly onTick?: (() => void) | undefined
   readonly raft?: Partial<RaftSettings> | undefined
-  readonly log?: Omit<LogOptions, 'emptyDisk'> | undefined
+  readonly log?: Omit<LogOptions, 'emptyDisk' | 'restore'> | undefined
 }
 
 const DEFAULTS: NodeSettings = {
+  ...ROOM_DEFAULTS,
   tickMs: 50,
   maxPendingCommands: 100_000,
   maxPendingBytes: 32 * 1024 * 1024,
@@ -82,11 +74,6 @@ const DEFAULTS: NodeSettings = {
   requestTimeoutTicks: 100,
   maxApplyMs: 2,
   maxApplyPerTurn: 256,
-  snapshotEntries: 50_000,
-  keepEntries: 5_000,
-  partRetryTicks: 4,
-  maxPartAttempts: 10,
-  maxSnapshotBytes: 1024 * 1024 * 1024,
   maxTimeStepMs: 1_000,
   clockDrift: 0.001,
   version: FIRST_VERSION,

@@ -1,20 +1,21 @@
 import type { Configuration } from '../core/configuration.ts'
 import type { Entry, LogIndex, MemberId, Term } from '../core/entry.ts'
 import type { Message } from '../core/messages.ts'
+import type { Shortage } from '../log/failure.ts'
 
 /** Everything that a node needs from outside, besides the `Disk` of its log. Each port has a simulated counterpart. */
 
 /** The messages between members: the protocol's, with snapshots split into parts, and the questions for a member's version. */
 export type PeerMessage = Message | SnapshotPart | SnapshotPartResp | VersionQuestion | VersionAnswer
 
-/** A part of a snapshot. The sender waits for the response before it sends the next one. */
+/** A part of a snapshot. Several are in flight at once. The last one has no data. */
 export interface SnapshotPart {
   readonly type: 'SnapshotPart'
   readonly from: MemberId
   readonly to: MemberId
   /** The leader's. */
   readonly term: Term
-  /** The number of this transfer; never used twice. */
+  /** The number of this transfer. A leader counts upwards. */
   readonly transfer: number
   /** 0 for the first part. */
   readonly position: number
@@ -30,9 +31,13 @@ export interface SnapshotPartResp {
   readonly from: MemberId
   readonly to: MemberId
   readonly transfer: number
-  /** How many parts have arrived, which is also the position of the next one. */
+  /** How many parts the receiver's log has taken, which is also the position of the next one. */
   readonly received: number
+  readonly refused: SnapshotRefusal | undefined
 }
+
+/** `busy`: it is installing another one. `abandoned`: it has waited too long for the next part. */
+export type SnapshotRefusal = 'disk-full' | 'busy' | 'abandoned'
 
 /** A leader asks which version of the transitions a member knows, and tells it the one in force. */
 export interface VersionQuestion {
@@ -109,6 +114,8 @@ export interface NodeObserver {
   callbackFailed?(error: unknown): void
   restored?(index: LogIndex): void
   snapshotTaken?(index: LogIndex): void
-  /** The disk became full, or has room again. */
-  full?(isFull: boolean): void
+  /** A follower does not take this leader's snapshot. It is offered again later. */
+  snapshotRefused?(by: MemberId, reason: SnapshotRefusal): void
+  /** Nothing can be written because of `shortage`, or that is over. With `neededBytes` free it goes on (0 for `open-files`). */
+  full?(isFull: boolean, neededBytes: number, shortage: Shortage | undefined): void
 }

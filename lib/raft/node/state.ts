@@ -6,6 +6,7 @@ import { afterChange, decodeGroup, type GroupRecord } from '../group/record.ts'
 import { decodeBatch } from './batch.ts'
 import type { NodeSettings } from './options.ts'
 import type { Answer } from './outcomes.ts'
+import { lengthPrefixed, unprefixed } from './pieces.ts'
 import type { ApplyMoment, StateMachine } from './ports.ts'
 import { assertVersionKnown, VersionUnknown } from './versions.ts'
 
@@ -68,9 +69,9 @@ export class ReplicatedState {
     }
   }
 
-  /** The state as of this call. The pieces are encoded one at a time. */
-  snapshot(): Iterable<Uint8Array> {
-    return lengthPrefixed(concatenate(this.#head(), this.#machine.snapshot()))
+  /** The state as of this call. The pieces are encoded one at a time. A caller that stops early must call `return()`. */
+  snapshot(): IterableIterator<Uint8Array> {
+    return lengthPrefixed([this.#head()], this.#machine.snapshot())
   }
 
   /** The first snapshot of a group, around the pieces of a state machine. */
@@ -102,34 +103,4 @@ export class ReplicatedState {
     if (!head.done) this.#readHead(asBuffer(head.value))
     await this.#machine.restore(pieces)
   }
-}
-
-function* concatenate(head: Uint8Array, machine: Iterable<Uint8Array>): Generator<Uint8Array, void, void> {
-  yield head
-  yield* machine
-}
-
-/** The log stores a snapshot as one stream of bytes and splits it anywhere. The lengths restore the pieces. */
-function* lengthPrefixed(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void, void> {
-  for (const piece of pieces) {
-    const out = Buffer.allocUnsafe(4 + piece.length)
-    out.writeUInt32LE(piece.length, 0)
-    out.set(piece, 4)
-    yield out
-  }
-}
-
-async function* unprefixed(stream: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): AsyncGenerator<Uint8Array, void, void> {
-  let rest = Buffer.alloc(0)
-  for await (const bytes of stream) {
-    rest = rest.length === 0 ? Buffer.from(bytes) : Buffer.concat([rest, bytes])
-    let at = 0
-    while (rest.length - at >= 4 && rest.length - at - 4 >= rest.readUInt32LE(at)) {
-      const end = at + 4 + rest.readUInt32LE(at)
-      yield rest.subarray(at + 4, end)
-      at = end
-    }
-    rest = rest.subarray(at)
-  }
-  invariant(rest.length === 0, () => 'a snapshot ends within a piece')
 }

@@ -50,6 +50,7 @@ describe('random crashes find', () => {
     rename: (from, to) => disk.rename(from, to),
     remove: (name) => disk.remove(name),
     syncDirectory: () => disk.syncDirectory(),
+    freeBytes: () => disk.freeBytes(),
   })
 
   test('a disk that ignores syncs', async () => {

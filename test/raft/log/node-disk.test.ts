@@ -31,11 +31,11 @@ test('the real disk and the simulated one end with the same files and the same l
   expect(await life(await nodeDisk(join(folder, 'log')))).toEqual(await life(new SimulatedDisk()))
 })
 
-test('a segment occupies its full size from the start', async () => {
-  const log = await openLog(await nodeDisk(join(folder, 'log')), identity, { emptyDisk: 'create', segmentBytes: 3_000_000 })
+test('the first segment is small, and occupies its full size from the start', async () => {
+  const log = await openLog(await nodeDisk(join(folder, 'log')), identity, { emptyDisk: 'create' })
   await log.close()
   const { size, blocks } = statSync(join(folder, 'log', readdirSync(join(folder, 'log'))[0] ?? ''))
-  expect(size).toBe(Math.floor(3_000_000 / 512) * 512)
+  expect(size).toBe(512 * 1024)
   expect(blocks * 512).toBeGreaterThanOrEqual(size)
 })
 

@@ -173,7 +173,7 @@ describe('files of others are refused, with a remedy', () => {
     })
     const { code, message } = await refusalOf(disk)
     expect(code).toBe('LOG_FOREIGN')
-    expect(message).toContain('This version reads format 1')
+    expect(message).toContain('Install the release that wrote the file')
   })
 
   test('an emptied disk of a known member', async () => {

@@ -48,7 +48,7 @@ describe('what must not end a member', () => {
   })
 
   test('R6 nothing is kept for clients that have left', async () => {
-    const cluster = await Cluster.found(1, { snapshotEntries: 1 })
+    const cluster = await Cluster.found(1, { snapshotAfterBytes: 1 })
     await cluster.leader()
     cluster.machine(1).apply = () => new Uint8Array(100_000)
     for (let client = 0; client < 10; client++) await cluster.execute(1, 'x')

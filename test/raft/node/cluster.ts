@@ -112,7 +112,7 @@ export class Cluster {
       // Member 1 starts an election first, then 2, and so on.
       random: { fraction: () => (id - 1) / 10 },
       tickMs: TICK_MS,
-      log: { segmentBytes: 32 * 1024 },
+      log: { segmentBytes: 32 * 1024, sliceBytes: 4096 },
       observer: member.observer,
     }).then(
       (node) => {

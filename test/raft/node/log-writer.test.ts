@@ -5,6 +5,7 @@ import type { MsgStorageAppend } from '../../../lib/raft/core/messages.ts'
 import { LogFailure } from '../../../lib/raft/log/failure.ts'
 import type { RaftLog } from '../../../lib/raft/log/log.ts'
 import { LogWriter } from '../../../lib/raft/node/log-writer.ts'
+import { Tasks } from '../../../lib/raft/node/room/tasks.ts'
 
 const hardState = (term: number): HardState => ({ term: term as Term, vote: 0, commit: 0 as LogIndex })
 const entries = (term: number, ...indexes: readonly number[]): readonly Entry[] =>
@@ -40,7 +41,7 @@ class Given {
       },
       written: (work) => this.journal.push(`written ${nameOf(work)}`),
       changed: () => undefined,
-      failed: (error) => this.journal.push(`failed: ${(error as Error).message}`),
+      tasks: new Tasks((error) => this.journal.push(`failed: ${(error as Error).message}`)),
     })
   }
 

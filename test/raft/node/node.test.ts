@@ -246,7 +246,7 @@ describe('the version of the transitions', () => {
   })
 
   test('with a snapshot of the newer version on its disk it does not start', async () => {
-    const cluster = await upgraded({ snapshotEntries: 1, keepEntries: 0 })
+    const cluster = await upgraded({ snapshotAfterBytes: 1, keepBytes: 0 })
     await cluster.leader()
     await cluster.execute(await cluster.leader(), 'x')
     await cluster.run(500)

@@ -1,129 +1,122 @@
 import { describe, expect, test } from 'vitest'
 import { NO_MEMBERS } from '../../../lib/raft/core/configuration.ts'
 import { type LogIndex, type MemberId, NO_DATA, type Term } from '../../../lib/raft/core/entry.ts'
+import type { RaftStatus } from '../../../lib/raft/core/status.ts'
+import type { HeldSnapshot } from '../../../lib/raft/log/held-snapshot.ts'
 import type { RaftLog } from '../../../lib/raft/log/log.ts'
+import { openLog } from '../../../lib/raft/log/open.ts'
 import { nodeSettings } from '../../../lib/raft/node/options.ts'
 import type { PeerMessage, SnapshotPart, SnapshotPartResp } from '../../../lib/raft/node/ports.ts'
-import { SnapshotReceiver, SnapshotSender } from '../../../lib/raft/node/snapshots.ts'
+import { SnapshotReceiver } from '../../../lib/raft/node/room/receiver.ts'
+import { SnapshotSender } from '../../../lib/raft/node/room/sender.ts'
+import { Tasks } from '../../../lib/raft/node/room/tasks.ts'
+import { SimulatedDisk } from '../../simulation/disk.ts'
+import { identity, meta, small } from '../log/sample.ts'
 import { bytes, text } from './text.ts'
 
-const [LEADER, FOLLOWER] = [1 as MemberId, 2 as MemberId]
-const settings = nodeSettings({ partRetryTicks: 3, maxPartAttempts: 2, maxSnapshotBytes: 10 })
+const settings = nodeSettings({ partsInFlight: 3, partRetryTicks: 3, maxPartAttempts: 2 })
 const snapshot = { index: 9 as LogIndex, term: 2 as Term, configuration: NO_MEMBERS, data: NO_DATA }
 
 const soon = (): Promise<void> => new Promise(setImmediate)
 
-/** The sender, the receiver, and the messages between them. */
+/** The sender of "aabbccdd" in parts of two bytes, the receiver, and the messages between them. */
 class Given {
-  readonly sent: PeerMessage[] = []
-  readonly ends: string[] = []
-  readonly arrived: string[] = []
+  readonly parts: SnapshotPart[] = []
+  readonly responses: SnapshotPartResp[] = []
+  readonly journal: string[] = []
   readonly sender: SnapshotSender
   readonly receiver: SnapshotReceiver
-  readonly log: { readonly snapshot: { index: number } | undefined; readSnapshot(): AsyncGenerator<Uint8Array, void, void> }
 
-  constructor(pieces: readonly string[], latest = 9) {
-    this.log = {
-      snapshot: { index: latest },
-      async *readSnapshot() {
-        for (const piece of pieces) yield bytes(piece)
-      },
+  private constructor(log: RaftLog) {
+    const send = (message: PeerMessage): unknown =>
+      message.type === 'SnapshotPart' ? this.parts.push(message) : this.responses.push(message as SnapshotPartResp)
+    const ports = { log, settings, network: { send }, tasks: new Tasks((error) => this.journal.push(String(error))) }
+    const core = {
+      reportSnapshot: (_: MemberId, how: string) => this.journal.push(how),
+      status: () => ({ progress: [] }) as unknown as RaftStatus,
     }
-    const network = { send: (message: PeerMessage) => this.sent.push(message) }
-    const ended = (to: MemberId, how: string): unknown => this.ends.push(`${to} ${how}`)
-    const failed = (error: unknown): void => {
-      throw error
-    }
-    this.sender = new SnapshotSender({ log: this.log as unknown as RaftLog, network, settings, ended, failed }, 0.5)
+    this.sender = new SnapshotSender({ ...ports, core, observer: {} }, 0.5)
     this.receiver = new SnapshotReceiver({
-      id: FOLLOWER,
-      network,
-      settings,
-      complete: ({ snapshot: { index } }, all) => this.arrived.push(`${index}: ${all.map(text).join('|')}`),
+      ...ports,
+      objection: () => undefined,
+      complete: (_, staged) => void this.#note(staged),
     })
   }
 
+  static async begun(latest = 9): Promise<Given> {
+    const log = await openLog(new SimulatedDisk(), identity, { ...small, sliceBytes: 2 })
+    await log.installSnapshot(meta(latest, 2), [bytes('aabbccdd')])
+    const given = new Given(log)
+    await given.begin()
+    return given
+  }
+
+  async #note(staged: HeldSnapshot): Promise<void> {
+    let all = ''
+    for await (const slice of staged.read()) all += text(slice)
+    this.journal.push(all)
+  }
+
   begin(): Promise<void> {
-    this.sender.begin({ type: 'MsgSnap', from: LEADER, to: FOLLOWER, term: 3 as Term, snapshot })
+    this.sender.begin({ type: 'MsgSnap', from: 1 as MemberId, to: 2 as MemberId, term: 3 as Term, snapshot })
     return soon()
   }
 
-  part(position = -1): SnapshotPart {
-    return this.sent.filter(({ type }) => type === 'SnapshotPart').at(position) as SnapshotPart
+  get positions(): readonly number[] {
+    return this.parts.map(({ position }) => position)
   }
 
-  answer(): SnapshotPartResp {
-    return this.sent.findLast(({ type }) => type === 'SnapshotPartResp') as SnapshotPartResp
+  /** Delivers the parts that were sent as these numbers, and the responses. */
+  async deliver(...numbers: readonly number[]): Promise<void> {
+    for (const number of numbers) {
+      this.receiver.handle(this.parts[number] as SnapshotPart)
+      await soon()
+      for (const response of this.responses.splice(0)) this.sender.handle(response)
+      await soon()
+    }
+  }
+
+  tick(count: number): void {
+    for (let tick = 0; tick < count; tick++) this.sender.tick()
   }
 }
 
 describe('a snapshot transfer', () => {
-  test('sends one part after the other, each after the response to the last one, and reports the end on both sides', async () => {
-    const given = new Given(['aa', 'bb', 'cc'])
-    await given.begin()
-    for (const position of [0, 1, 2]) {
-      expect(given.part()).toMatchObject({ position, isLast: position === 2, index: 9 })
-      given.receiver.handle(given.part())
-      given.sender.handle(given.answer())
-      await soon()
-    }
-    expect(given.arrived).toEqual(['9: aa|bb|cc'])
-    expect(given.ends).toEqual(['2 delivered'])
-    expect(given.sent).toHaveLength(6)
+  test('R12 has several parts in flight, sends one more for each response, and reports the end on both sides', async () => {
+    const given = await Given.begun()
+    expect(given.positions).toEqual([0, 1, 2])
+    await given.deliver(0)
+    expect(given.positions).toEqual([0, 1, 2, 3])
+    await given.deliver(1, 2, 3, 4)
+    expect(given.journal).toEqual(['aabbccdd', 'delivered'])
   })
 
-  test('sends a lost part again; a part that arrives twice counts once', async () => {
-    const given = new Given(['aa', 'bb'])
-    await given.begin()
-    given.sender.tick()
-    given.sender.tick()
-    expect(given.sent).toHaveLength(1)
-    given.sender.tick()
-    expect(given.sent).toHaveLength(2)
-    given.receiver.handle(given.part())
-    given.receiver.handle(given.part())
-    given.sender.handle(given.answer())
-    given.sender.handle(given.answer())
-    await soon()
-    given.receiver.handle(given.part())
-    expect(given.arrived).toEqual(['9: aa|bb'])
+  test('sends only a lost part again; parts may arrive twice and in any order', async () => {
+    const given = await Given.begun()
+    await given.deliver(2, 1, 1)
+    given.tick(3)
+    expect(given.positions).toEqual([0, 1, 2, 0])
+    await given.deliver(3, 0, 5, 4, 5)
+    expect(given.journal).toEqual(['aabbccdd', 'delivered'])
   })
 
   test('fails after enough attempts, and tells the protocol', async () => {
-    const given = new Given(['aa', 'bb'])
-    await given.begin()
-    for (let tick = 0; tick < 9; tick++) given.sender.tick()
-    expect(given.ends).toEqual(['2 failed'])
-    expect(given.sent).toHaveLength(2)
+    const given = await Given.begun()
+    given.tick(12)
+    expect([given.journal, given.positions]).toEqual([['failed'], [0, 1, 2, 0]])
   })
 
   test('does not begin if a newer snapshot has replaced this one on the disk', async () => {
-    const given = new Given(['aa'], 12)
-    await given.begin()
-    expect(given.ends).toEqual(['2 failed'])
-    expect(given.sent).toEqual([])
+    const given = await Given.begun(12)
+    expect([given.journal, given.parts]).toEqual([['failed'], []])
   })
 
-  test('ignores responses to an earlier transfer', async () => {
-    const given = new Given(['aa', 'bb'])
+  test('is disturbed neither by responses to an earlier transfer nor by its parts', async () => {
+    const given = await Given.begun()
     await given.begin()
-    given.receiver.handle(given.part())
-    const stale = given.answer()
-    await given.begin()
-    given.sender.handle(stale)
-    await soon()
-    expect(given.part().position).toBe(0)
-    expect(given.part().transfer).not.toBe(stale.transfer)
-  })
-
-  test('accepts parts in order only, and not more than the limit', async () => {
-    const given = new Given(['aaaaaaaa', 'bbbbbbbb'])
-    await given.begin()
-    const first = given.part()
-    given.receiver.handle({ ...first, position: 1 })
-    expect(given.sent).toHaveLength(1)
-    given.receiver.handle(first)
-    given.receiver.handle({ ...first, position: 1, isLast: true })
-    expect(given.arrived).toEqual([])
+    await given.deliver(0)
+    expect(given.positions).toEqual([0, 1, 2, 0, 1, 2])
+    await given.deliver(3, 4, 0, 5, 6, 7)
+    expect(given.journal).toEqual(['aabbccdd', 'delivered'])
   })
 })
