@@ -1,155 +1,163 @@
-import type { RaftNode } from '../../lib/raft/node/node.ts'
 import type { CommandOutcome } from '../../lib/raft/node/outcomes.ts'
+import type { ReadOutcome } from '../../lib/raft/node/reads.ts'
+import type { Command, Reply } from '../../lib/records/command.ts'
+import type { Fence, RecordKey } from '../../lib/records/record.ts'
+import type { Clock } from '../../lib/runtime.ts'
+import { decodeReply, encodeRequest } from '../../lib/stores/raft/codec.ts'
+import { DRIFT, readClock, ServerClock } from '../../lib/stores/server-clock.ts'
+import type { History } from './history.ts'
 import type { Host } from './host.ts'
-import type { Leases } from './leases.ts'
-import type { HistoryOperation } from './linearizability.ts'
-import type { Operation, Reply } from './machine.ts'
-import type { Action } from './models.ts'
+import type { Invariants } from './invariants.ts'
 import type { SeededRandom } from './random.ts'
 import type { Scheduler } from './scheduler.ts'
 import { verify } from './violation.ts'
 
 export interface ClientWorld {
   readonly scheduler: Scheduler
-  readonly leases: Leases
+  readonly history: History
+  readonly invariants: Invariants
   readonly hosts: () => readonly Host[]
   /** The delay of a message between client and member; undefined if it is lost. */
   readonly delay: () => number | undefined
   /** How often a request arrives a second time, much later. */
   readonly ghosts: () => number
-  readonly record: (key: string, operation: HistoryOperation<Action>) => void
   readonly log: (line: string) => void
 }
 
+/** A lock, or an attempt at an operation, that this client believes to have. */
 export interface Held {
-  readonly key: string
+  readonly key: RecordKey
   readonly owner: string
-  readonly fence: number
+  readonly fence: Fence
 }
 
-/** An attempt at an operation that this client believes to be running. */
-export interface Attempt extends Held {
-  /** Whether a completion was sent for it, with an unknown outcome. */
-  readonly resent: boolean
-}
+/** With the index of its entry. Undefined if the client has given up. */
+export type Answered = (Reply & { readonly index: number }) | undefined
 
 const ANSWER_TIMEOUT_MS = 120
+const MAX_SENDINGS = 6
+/** Some late duplicates arrive before it, and some after. */
+const DEADLINE_MS = 400
 /** Long enough for the answer of a leader that was paused and does not know yet that it was replaced. */
 const READ_TIMEOUT_MS = 700
-export const LEASE_MS = 150
-/** How long results are kept: short enough that some expire during a run. */
-export const RETAIN_MS = 400
 
-type Ended = CommandOutcome | { readonly outcome: 'failed' | 'unknown' }
-
-/** A client that sends one command at a time, and sends it again if there is no answer. */
+/** Sends one command at a time. Without an answer it sends it again, with the same owner and the time of the first sending. */
 export class Client {
   readonly #name: string
   readonly #world: ClientWorld
   readonly #random: SeededRandom
-  #sequence = 0
+  readonly #clock: Clock
+  readonly #clusterTime: ServerClock
   #owners = 0
   #target: number
   held: Held | undefined
-  attempt: Attempt | undefined
-  /** The command that has no answer yet. */
-  #pending: { readonly operation: Operation; readonly start: number } | undefined
-  maxAttempts = 6
+  attempt: Held | undefined
 
   constructor(world: ClientWorld, name: string, random: SeededRandom) {
     this.#world = world
     this.#name = name
     this.#random = random
     this.#target = random.below(100)
+    const rate = random.between(1 / (1 + DRIFT), 1 + DRIFT)
+    const now = (): number => world.scheduler.now * rate
+    this.#clock = { monotonic: now, wall: now }
+    this.#clusterTime = new ServerClock(this.#clock, 1)
   }
 
   newOwner(): string {
     return `${this.#name}.${this.#owners++}`
   }
 
-  /** Calls `done` with the reply; without one if the outcome is unknown. */
-  execute(operation: Operation, done: (reply: Reply | undefined) => void): void {
-    const { now: start } = this.#world.scheduler
-    this.#sequence++
-    this.#pending = { operation, start }
-    const payload = new TextEncoder().encode(JSON.stringify({ ...operation, id: `${this.#name} ${this.#sequence}` }))
-    this.#send(payload, (ended) => this.#ended(operation, { start, ended, done }))
+  /** It trusts a lease while its `latest` is before the end. So no stamp may ever be beyond that (R5). */
+  verifyClock(stampMs: number): void {
+    const { latest } = this.#clusterTime.read()
+    verify(stampMs <= latest, () => `a stamp is ${stampMs - latest} ms beyond the latest time that ${this.#name} thinks possible`)
   }
 
-  /** At the end of the run: records the pending command with an unknown outcome. */
-  end(): void {
-    if (!this.#pending) return
-    const { operation, start } = this.#pending
-    this.#world.record(operation.key, {
-      action: { type: 'command', operation, reply: undefined },
-      start,
-      end: Number.POSITIVE_INFINITY,
-    })
-  }
-
-  #ended(
-    operation: Operation,
-    { start, ended, done }: { start: number; ended: Ended; done: (reply: Reply | undefined) => void },
-  ): void {
-    const { outcome } = ended
-    this.#pending = undefined
-    const reply = ended.outcome === 'executed' ? (JSON.parse(new TextDecoder().decode(ended.reply)) as Reply) : undefined
-    const { now } = this.#world.scheduler
-    const end = reply ? now : Number.POSITIVE_INFINITY
-    if (outcome !== 'failed') this.#world.record(operation.key, { action: { type: 'command', operation, reply }, start, end })
-    this.#world.log(`${this.#name} ${operation.type} ${operation.key}: ${reply ? JSON.stringify(reply) : outcome}`)
-    if (reply) this.#recordLease(operation, reply, start)
-    done(reply)
-  }
-
-  #recordLease(operation: Operation, reply: Reply, start: number): void {
-    const { leases, scheduler } = this.#world
-    if (operation.type === 'acquire' && reply.type === 'acquired') {
-      const { key, owner, leaseMs } = operation
-      const grant = { key, owner, fence: reply.fence, asked: start, since: scheduler.now, until: start + leaseMs }
-      const problem = leases.granted(grant, scheduler.now)
-      verify(problem === undefined, () => problem ?? '')
-      this.held = { key, owner, fence: reply.fence }
-    }
-    const isLonger = reply.type === 'renewed' || reply.type === 'extended'
-    if (isLonger && (operation.type === 'renew' || operation.type === 'extend'))
-      leases.renewed(operation.key, operation.owner, start + operation.leaseMs)
-  }
-
-  /** Sends the request again until its outcome is known, or the attempts are used up. */
-  #send(request: Uint8Array, done: (ended: Ended) => void): void {
-    let attempts = 0
-    let uncertain = false
-    let isOver = false
-    const end = (ended: Ended): void => {
+  execute(command: Command, done: (reply: Answered) => void): void {
+    const { scheduler, log } = this.#world
+    const firstSentAtMs = this.#latestIn(0)
+    let [sendings, refusals, isOver] = [0, 0, false]
+    const end = (reply: Answered): void => {
+      if (isOver) return
       isOver = true
-      done(ended)
+      log(`${this.#name} ${command.type} ${command.key}: ${reply?.outcome}`)
+      done(reply)
     }
-    const attempt = (): void => {
-      if (attempts >= this.maxAttempts) {
-        end({ outcome: uncertain ? 'unknown' : 'failed' })
-        return
-      }
-      const number = ++attempts
-      const answer = (outcome: CommandOutcome): void => {
-        if (isOver) return
-        if (outcome.outcome === 'executed') end(outcome)
-        else if (outcome.outcome === 'unknown') uncertain = true
-        else if (outcome.outcome === 'not-executed') {
-          this.#follow(outcome.lead)
-          if (number === attempts)
-            this.#world.scheduler.after(5 + this.#random.below(30), () => !isOver && number === attempts && attempt())
-        } else end(outcome)
-      }
-      if (this.#submit(request, answer)) uncertain = true
-      this.#world.scheduler.after(ANSWER_TIMEOUT_MS, () => {
-        if (isOver || number !== attempts) return
-        uncertain = true
-        this.#target = this.#random.below(100)
-        attempt()
+    const send = (): void => {
+      const request = encodeRequest({
+        command,
+        firstSentAtMs,
+        resent: sendings > refusals,
+        deadlineMs: this.#latestIn(DEADLINE_MS),
       })
+      const number = ++sendings
+      const again = (lead: number): void => {
+        if (isOver || number !== sendings) return
+        this.#follow(lead)
+        if (sendings < MAX_SENDINGS) send()
+        else end(undefined)
+      }
+      this.#submit(request, end, (lead) => {
+        refusals++
+        scheduler.after(5 + this.#random.below(30), () => again(lead))
+      })
+      scheduler.after(ANSWER_TIMEOUT_MS, () => again(0))
     }
-    attempt()
+    send()
+  }
+
+  #submit(request: Uint8Array, answered: (reply: Answered) => void, refused: (lead: number) => void): void {
+    const { scheduler, history, invariants, ghosts, hosts } = this.#world
+    const [host, sent, committed] = [this.#host, readClock(this.#clock), invariants.highest]
+    const hear = (outcome: CommandOutcome): void => {
+      verify(outcome.outcome !== 'failed', () => `a command of ${this.#name} has failed`)
+      if (outcome.outcome === 'not-executed') refused(outcome.lead)
+      if (outcome.outcome !== 'executed') return
+      history.answered({ ...outcome, request }, committed)
+      this.#clusterTime.observe({ stampMs: outcome.timeMs, sent, received: readClock(this.#clock) })
+      const reply = decodeReply(outcome.reply)
+      if ('refused' in reply) refused(host.id)
+      else answered({ ...reply, index: outcome.index })
+    }
+    this.#travel(() => host.call((node) => node.submit(request, (outcome) => this.#travel(() => hear(outcome)))))
+    if (!this.#random.happens(ghosts())) return
+    const haunted = this.#random.happens(0.5) ? host : this.#random.pick(hosts())
+    scheduler.after(this.#random.fraction() ** 2 * 600, () => haunted.call((node) => node.submit(request, () => undefined)))
+  }
+
+  read(key: RecordKey, done: (isRead: boolean) => void): void {
+    const { scheduler, hosts, history, invariants, log } = this.#world
+    const host = this.#random.happens(0.3) ? this.#random.pick(hosts()) : this.#host
+    const [sent, committed] = [readClock(this.#clock), invariants.highest]
+    let isOver = false
+    const end = (outcome?: ReadOutcome): void => {
+      if (isOver) return
+      isOver = true
+      log(`${this.#name} reads ${key}: ${outcome?.outcome}`)
+      if (outcome?.outcome !== 'ready') this.#follow(outcome?.lead ?? 0)
+      else if (outcome.time) {
+        const { earliest, latest } = outcome.time
+        this.#clusterTime.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: readClock(this.#clock) })
+      }
+      done(outcome?.outcome === 'ready')
+    }
+    const serve = (outcome: ReadOutcome): void => {
+      invariants.read(host.id, outcome, committed)
+      if (outcome.outcome === 'ready') history.seen(key, outcome.index, host.machine.records.get(key))
+      this.#travel(() => end(outcome))
+    }
+    this.#travel(() => host.call((node) => node.read(serve)))
+    scheduler.after(READ_TIMEOUT_MS, end)
+  }
+
+  #latestIn(ms: number): number | undefined {
+    return this.#clusterTime.known ? this.#clusterTime.read().latest + ms : undefined
+  }
+
+  get #host(): Host {
+    const hosts = this.#world.hosts()
+    return hosts[this.#target % hosts.length] as Host
   }
 
   #follow(lead: number): void {
@@ -157,59 +165,8 @@ export class Client {
     this.#target = position >= 0 ? position : this.#random.below(100)
   }
 
-  /** Returns whether the request will arrive again later. */
-  #submit(request: Uint8Array, answer: (outcome: CommandOutcome) => void): boolean {
-    const { delay, ghosts } = this.#world
-    this.#deliver(delay(), (node) =>
-      node.submit(request, (outcome) => {
-        const back = delay()
-        if (back !== undefined) this.#world.scheduler.after(back, () => answer(outcome))
-      }),
-    )
-    if (!this.#random.happens(ghosts())) return false
-    this.#target = this.#random.below(100)
-    this.#deliver(this.#random.fraction() ** 2 * 600, (node) => node.submit(request, () => undefined))
-    return true
-  }
-
-  #deliver(ms: number | undefined, act: (node: RaftNode) => void): void {
-    const hosts = this.#world.hosts()
-    const host = hosts[this.#target % hosts.length]
-    if (ms !== undefined) this.#world.scheduler.after(ms, () => host?.call(act))
-  }
-
-  read(key: string, done: (isRead: boolean) => void): void {
-    const { scheduler, delay, hosts, record, log } = this.#world
-    const { now: start } = scheduler
-    const host = this.#random.happens(0.3) ? this.#random.pick(hosts()) : hosts()[this.#target % hosts().length]
-    let isOver = false
-    const end = (isRead: boolean): void => {
-      if (isOver) return
-      isOver = true
-      done(isRead)
-    }
-    const act = (node: RaftNode): void =>
-      node.read((outcome) => {
-        const back = delay()
-        if (back === undefined) return
-        if (outcome.outcome !== 'ready') {
-          this.#follow(outcome.lead)
-          scheduler.after(back, () => end(false))
-          return
-        }
-        const seen = (host as Host).machine.look(key)
-        scheduler.after(back, () => {
-          if (isOver) return
-          record(key, { action: { type: 'read', seen }, start, end: scheduler.now })
-          log(`${this.#name} reads ${key}: ${JSON.stringify(seen)}`)
-          end(true)
-        })
-      })
-    const there = delay()
-    if (there !== undefined) scheduler.after(there, () => host?.call(act))
-    scheduler.after(READ_TIMEOUT_MS, () => {
-      if (!isOver) this.#target = this.#random.below(100)
-      end(false)
-    })
+  #travel(arrive: () => void): void {
+    const ms = this.#world.delay()
+    if (ms !== undefined) this.#world.scheduler.after(ms, arrive)
   }
 }

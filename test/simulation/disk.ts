@@ -327,7 +327,7 @@ class Inode {
     return new Inode(durable, durable)
   }
 
-  /** The kernel keeps all writes, but one that was in progress may have stopped at any byte. */
+  /** The kernel keeps all writes, but one that was in progress may have stopped at any byte. A third of them are whole. */
   afterKill(random: () => number): Inode {
     let bytes: Uint8Array = new Uint8Array(this.bytes)
     const pending: Write[] = []
@@ -336,7 +336,7 @@ class Inode {
         pending.push(write)
         continue
       }
-      const reached = Math.floor(random() * (write.bytes.length + 1))
+      const reached = random() < 1 / 3 ? write.bytes.length : Math.floor(random() * write.bytes.length)
       bytes = overlaid(bytes, write.offset + reached, write.before.subarray(reached))
       if (write.before.length < write.bytes.length)
         bytes = bytes.subarray(0, write.offset + Math.max(reached, write.before.length))

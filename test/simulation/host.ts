@@ -2,10 +2,10 @@ import type { MemberId } from '../../lib/raft/core/entry.ts'
 import type { RaftNode } from '../../lib/raft/node/node.ts'
 import { openNode } from '../../lib/raft/node/open.ts'
 import type { NodeOptions } from '../../lib/raft/node/options.ts'
-import type { PeerMessage, StateMachine } from '../../lib/raft/node/ports.ts'
+import type { PeerMessage } from '../../lib/raft/node/ports.ts'
 import { groupOf } from '../raft/group/records.ts'
-import { type CrashKind, SimulatedDisk } from './disk.ts'
-import { SimulatedMachine } from './machine.ts'
+import { type CrashKind, type Operation, SimulatedDisk } from './disk.ts'
+import { type MachineWorld, WatchedMachine } from './machine.ts'
 import { type Profile, TICK_MS } from './profile.ts'
 import { SeededRandom } from './random.ts'
 import { ENTRY_BYTES } from './room.ts'
@@ -23,8 +23,12 @@ export interface HostWorld {
   readonly stepped: (host: Host) => void
   /** The release that the member starts with. */
   readonly release: (id: MemberId) => number
+  readonly watch: (host: Host) => Pick<MachineWorld, 'advanced' | 'executed'>
   readonly options: (host: Host) => Pick<NodeOptions, 'observer'>
 }
+
+/** Far more than in production, so that it shows within a second. */
+const CLOCK_DRIFT = 0.03
 
 /** A machine with a disk, on which a member runs between crashes. */
 export class Host {
@@ -35,7 +39,7 @@ export class Host {
   #life = 0
   /** Each start begins a new life. Everything that is pending in the old one is dropped. */
   disk: SimulatedDisk
-  machine = new SimulatedMachine()
+  machine: WatchedMachine
   node: RaftNode | undefined
   isUp = false
   isDamaged = false
@@ -48,7 +52,7 @@ export class Host {
   busyMs = 0
   #clockOrigin = 0
   #clockRate = 1
-  wallJump = 0
+  duringNextWrite: (() => void) | undefined
 
   constructor(world: HostWorld, id: MemberId, start: 'found' | 'join') {
     this.#world = world
@@ -56,13 +60,18 @@ export class Host {
     this.#start = start
     this.#random = new SeededRandom(world.seed, `host ${id}`)
     this.disk = new SimulatedDisk(this.#diskOptions())
+    this.machine = this.#newMachine()
   }
 
-  #diskOptions(): { seed: number; turn: () => Promise<void> } {
-    return { seed: 0, turn: () => this.#diskTurn() }
+  #diskOptions(): { seed: number; turn: (operation: Operation) => Promise<void> } {
+    return { seed: 0, turn: (operation) => this.#diskTurn(operation) }
   }
 
-  #diskTurn(): Promise<void> {
+  #diskTurn(operation: Operation): Promise<void> {
+    if (operation === 'write' && this.duringNextWrite) {
+      this.#later(0, this.duringNextWrite)
+      this.duringNextWrite = undefined
+    }
     const ms = this.#world.profile.diskMs * (0.5 + this.#random.fraction()) * this.slowness
     return new Promise((resolve) => this.#later(ms, resolve))
   }
@@ -88,10 +97,9 @@ export class Host {
     this.#life++
     const life = this.#life
     this.release = this.#world.release(this.id)
-    this.machine = new SimulatedMachine(this.release)
+    this.machine = this.#newMachine()
     this.#clockOrigin = this.#world.scheduler.now - this.#random.below(1_000_000)
-    // A slow clock makes leases longer, never shorter.
-    this.#clockRate = this.#random.happens(0.5) ? 1 : this.#random.between(0.97, 1)
+    this.#clockRate = 1 + CLOCK_DRIFT * this.#random.pick([-1, 0, 1, 1])
     const isCurrent = (): boolean => life === this.#life
     openNode(this.#options(isCurrent)).then(
       (node) => {
@@ -116,7 +124,7 @@ export class Host {
       id: this.id,
       start: this.#start,
       disk: this.disk,
-      machine: this.#slowly(this.machine),
+      machine: this.machine,
       network: { send: (message) => isCurrent() && send(this, message) },
       loop: {
         soon: (work) => this.#later(turnMs + this.busyMs, work),
@@ -129,7 +137,10 @@ export class Host {
       tickMs: TICK_MS,
       version: this.release,
       maxPendingCommands: 20,
-      maxBatchBytes: 600,
+      maxPendingBytes: 600,
+      maxBatchCommands: 5,
+      maxBatchBytes: 150,
+      clockDrift: CLOCK_DRIFT,
       requestTimeoutTicks,
       maxTimeStepMs: 50,
       partRetryTicks: 3,
@@ -144,23 +155,13 @@ export class Host {
     }
   }
 
-  /** Restoring a large state takes time, in which other things happen. */
-  #slowly(machine: SimulatedMachine): StateMachine {
+  #newMachine(): WatchedMachine {
     const { restoreMs } = this.#world.profile
-    const pause = (): Promise<void> => new Promise((resolve) => this.#later(restoreMs, resolve))
-    async function* slowed(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, void> {
-      for await (const piece of pieces) {
-        if (restoreMs > 0) await pause()
-        yield piece
-      }
-    }
-    return {
-      advanceTo: (timeMs) => machine.advanceTo(timeMs),
-      dueAtMs: () => machine.dueAtMs(),
-      apply: (command, moment) => machine.apply(command, moment),
-      snapshot: () => machine.snapshot(),
-      restore: (pieces) => machine.restore(slowed(pieces)),
-    }
+    return new WatchedMachine({
+      ...this.#world.watch(this),
+      secret: String(this.#random.below(2 ** 31)),
+      restoring: () => (restoreMs > 0 ? new Promise((resolve) => this.#later(restoreMs, resolve)) : undefined),
+    })
   }
 
   #every(ms: number, work: () => void): () => void {

@@ -8,7 +8,7 @@ import type { PeerMessage } from '../../lib/raft/node/ports.ts'
 import type { ReadOutcome } from '../../lib/raft/node/reads.ts'
 import { CommandOutcomes } from './command-outcomes.ts'
 import { Configurations } from './configurations.ts'
-import { mix } from './random.ts'
+import { mixBytes } from './random.ts'
 import { verify } from './violation.ts'
 
 /** What a member's disk has acknowledged. It is kept outside of the member, and must be there after any crash. */
@@ -118,8 +118,11 @@ export class Invariants {
     verify(commit >= mirror.commit, () => `member ${id} lowers its commit index from ${mirror.commit} to ${commit}`)
     verify(applied <= at.index, () => `member ${id} reports entry ${applied} as applied, but its state is that of ${at.index}`)
     if (configuration !== mirror.configuration) this.#configurations.verifyKnown(id, configuration)
-    const [before = configuration] = [mirror.configuration]
-    Object.assign(mirror, { commit, applied, configuration, stepTerm: term })
+    const before = mirror.configuration ?? configuration
+    mirror.commit = commit
+    mirror.applied = applied
+    mirror.configuration = configuration
+    mirror.stepTerm = term
     if (mirror.changes.length > 1) this.#checkChanges(id, mirror)
     if (commit > this.highest) {
       // A change may have come into force in this step, after the commit was counted by the old configuration.
@@ -267,10 +270,4 @@ function isMajority({ voters, votersOutgoing }: Configuration, says: (id: Member
   return isOf(voters) && isOf(votersOutgoing)
 }
 
-const contentOf = ({ kind, data }: Entry): string => `${kind}/${data.length}/${hashOf(data)}`
-
-function hashOf(data: Uint8Array): number {
-  let hash = mix(data.length, '')
-  for (const byte of data) hash = Math.imul(hash ^ byte, 0x01000193)
-  return hash
-}
+const contentOf = ({ kind, data }: Entry): string => `${kind}/${data.length}/${mixBytes(0, data)}`

@@ -1,94 +1,108 @@
-import { checkHistory, type HistoryOperation, type Model, type Verdict } from './linearizability.ts'
-import type { LockOperation, LockReply, Operation, Reply, Seen } from './machine.ts'
-import { onceModel } from './once-model.ts'
+import type { Command } from '../../lib/records/command.ts'
+import type { AlonceRecord, StoredResult } from '../../lib/records/record.ts'
+import type { Request } from '../../lib/stores/raft/codec.ts'
 
-/** What a client did, and the reply; without one the outcome is unknown. */
-export type Action =
-  | { readonly type: 'command'; readonly operation: Operation; readonly reply: Reply | undefined }
-  | { readonly type: 'read'; readonly seen: Seen }
+/** Exclusive locks and idempotent operations by the rules of the specification. They share no code with the transitions. */
 
-export const counterModel: Model<number, Action> = {
-  initial: 0,
-  step(value, action) {
-    if (action.type === 'read') return action.seen.value === value ? [value] : []
-    if (action.reply === undefined) return [value + 1]
-    return action.reply.type === 'added' && action.reply.value === value + 1 ? [value + 1] : []
-  },
-  key: String,
-}
-
-/** The name of the key tells which model applies. */
-export function checkKey(key: string, history: readonly HistoryOperation<Action>[]): Verdict {
-  if (key.startsWith('counter')) return checkHistory(history, counterModel)
-  return key.startsWith('lock') ? checkHistory(history, lockModel) : checkHistory(history, onceModel)
-}
-
-export interface LockState {
+export interface KeyState {
   readonly fence: number
-  readonly owner: string | undefined
-  /** Undefined if a command with an unknown outcome set it; the next reply tells it. */
-  readonly expiresAtMs: number | undefined
-  /** The latest cluster time that is known to have passed. It never goes back. */
+  readonly owner?: string | undefined
+  /** When the lease ends, or the retention of the result. */
+  readonly endsAtMs?: number | undefined
+  readonly result?: string | undefined
+  /** Attempts since the last result. */
+  readonly attempts?: number | undefined
+  /** The last owner, and whether it left by itself. */
+  readonly gone?: { readonly owner: string; readonly atMs: number; readonly hasLeft: boolean } | undefined
+  /** The fence that an operator cleared last. */
+  readonly forgotten?: number | undefined
+}
+
+/** The next state, and fields that the reply must have. */
+type Step = readonly [KeyState, Readonly<Record<string, unknown>>]
+type Of<Type extends Command['type']> = Extract<Command, { readonly type: Type }>
+
+interface Arrival {
   readonly timeMs: number
-  /** The last owner that released the lock. */
-  readonly gone: string | undefined
+  readonly sentAtMs: number
+  readonly resent: boolean
 }
 
-/** A lock by the rules of the specification. It shares no code with the transitions. */
-export const lockModel: Model<LockState, Action> = {
-  initial: { fence: 0, owner: undefined, expiresAtMs: undefined, timeMs: 0, gone: undefined },
-  step(state, action) {
-    if (action.type === 'read') return look(state, action.seen)
-    const operation = action.operation as LockOperation
-    const reply = action.reply as LockReply | undefined
-    if (reply === undefined) return perhaps(state, operation)
-    if (reply.timeMs < state.timeMs) return []
-    return told({ ...state, timeMs: reply.timeMs }, operation, reply)
-  },
-  key: ({ fence, owner, expiresAtMs, timeMs, gone }) => `${fence} ${owner} ${expiresAtMs} ${timeMs} ${gone}`,
-}
-
-function look(state: LockState, { fence, owner, expiresAtMs }: Seen): readonly LockState[] {
-  if (state.fence !== fence || state.owner !== owner) return []
-  return matches(state, expiresAtMs) ? [{ ...state, expiresAtMs }] : []
-}
-
-const matches = (state: LockState, expiresAtMs: number | undefined): boolean =>
-  state.expiresAtMs === undefined || state.expiresAtMs === expiresAtMs
-
-function perhaps(state: LockState, operation: LockOperation): readonly LockState[] {
-  const isOwn = state.owner === operation.owner
-  switch (operation.type) {
-    case 'acquire':
-      return [{ ...state, fence: state.fence + 1, owner: operation.owner, expiresAtMs: undefined }]
-    case 'renew':
-      return isOwn ? [{ ...state, expiresAtMs: undefined }] : []
-    case 'release':
-      return isOwn ? [{ ...state, owner: undefined, expiresAtMs: undefined, gone: operation.owner }] : []
+export function step(state: KeyState, { command, resent, firstSentAtMs, deadlineMs }: Request, timeMs: number): Step {
+  if (timeMs > (deadlineMs ?? timeMs)) return [state, { refused: 'expired' }]
+  const arrival = { timeMs, resent, sentAtMs: Math.min(timeMs, firstSentAtMs ?? timeMs) }
+  const isOwn = state.owner === command.owner
+  // A command that was sent again may have succeeded the first time.
+  const lost: Step = [state, { outcome: resent ? 'uncertain' : 'lost' }]
+  switch (command.type) {
+    case 'lock.acquire':
+    case 'once.begin':
+      return take(state, command, arrival)
+    case 'lock.renew':
+      return isOwn && state.fence === command.fence ? prolong(state, timeMs + command.leaseMs, 'renewed') : lost
+    case 'once.extend':
+      return isOwn && !state.result ? prolong(state, timeMs + command.leaseMs, 'extended') : lost
+    case 'once.complete': {
+      const completed = { ...state, result: textOf(command.result), endsAtMs: timeMs + command.retainMs, attempts: 0 }
+      return isOwn ? [state.result ? state : completed, { outcome: 'completed' }] : lost
+    }
+    case 'lock.release':
+    case 'once.abandon':
+      return leave(state, command, arrival)
+    case 'once.forget':
+      return forget(state, command, arrival)
+    default:
+      throw new Error(`Nobody in this world sends ${command.type}.`)
   }
 }
 
-function told(state: LockState, operation: LockOperation, reply: LockReply): readonly LockState[] {
-  const { owner } = operation
-  const isOwn = state.owner === owner
-  switch (reply.type) {
-    case 'acquired': {
-      const isFree = state.owner === undefined || state.expiresAtMs === undefined || reply.timeMs > state.expiresAtMs
-      if (!isFree || reply.fence !== state.fence + 1) return []
-      return [{ ...state, fence: reply.fence, owner, expiresAtMs: reply.expiresAtMs }]
-    }
-    case 'held': {
-      const isHeld = state.owner === reply.owner && state.fence === reply.fence && reply.timeMs <= reply.expiresAtMs
-      return isHeld && matches(state, reply.expiresAtMs) ? [{ ...state, expiresAtMs: reply.expiresAtMs }] : []
-    }
-    case 'renewed':
-      return isOwn ? [{ ...state, expiresAtMs: reply.expiresAtMs }] : []
-    case 'released':
-      if (isOwn) return [{ ...state, owner: undefined, expiresAtMs: undefined, gone: owner }]
-      return state.owner === undefined && state.gone === owner ? [state] : []
-    case 'lost':
-      return isOwn ? [] : [state]
-    case 'stale':
-      return state.gone === owner ? [state] : []
+function take(state: KeyState, { type, owner, leaseMs }: Of<'lock.acquire' | 'once.begin'>, arrival: Arrival): Step {
+  const { fence, endsAtMs, result, gone, attempts = 0 } = state
+  const { timeMs, sentAtMs } = arrival
+  const isLock = type === 'lock.acquire'
+  const outcome = isLock ? 'acquired' : 'started'
+  if (state.owner === owner && !result) return [state, { outcome, fence, expiresAtMs: endsAtMs }]
+  if (endsAtMs !== undefined && sentAtMs <= endsAtMs) {
+    if (result) return [state, { outcome: 'completed', fence, result, retainUntilMs: endsAtMs }]
+    return [state, { outcome: isLock ? 'held' : 'in-progress', fence, owner: state.owner, expiresAtMs: endsAtMs }]
   }
+  if (state.owner === owner || (gone && (gone.owner === owner || gone.atMs > sentAtMs))) return [state, { outcome: 'stale' }]
+  const next = { ...cleared(state, timeMs, false), fence: fence + 1, owner, endsAtMs: timeMs + leaseMs, attempts: attempts + 1 }
+  const tookOver = state.owner !== undefined && !result
+  return [next, { outcome, fence: next.fence, expiresAtMs: next.endsAtMs, tookOver, attempt: isLock ? undefined : next.attempts }]
+}
+
+function prolong(state: KeyState, untilMs: number, outcome: string): Step {
+  const endsAtMs = Math.max(state.endsAtMs ?? 0, untilMs)
+  return [
+    { ...state, endsAtMs },
+    { outcome, expiresAtMs: endsAtMs },
+  ]
+}
+
+function leave(state: KeyState, { type, owner }: Command, { timeMs, resent }: Arrival): Step {
+  const outcome = type === 'lock.release' ? 'released' : 'abandoned'
+  if (state.owner === owner) return state.result ? [state, { outcome: 'completed' }] : [cleared(state, timeMs, true), { outcome }]
+  if (state.owner === undefined && state.gone?.owner === owner && state.gone.hasLeft) return [state, { outcome }]
+  return [state, { outcome: resent ? 'gone' : 'lost' }]
+}
+
+function forget(state: KeyState, { fence }: Of<'once.forget'>, { timeMs, resent }: Arrival): Step {
+  if (state.owner !== undefined && state.fence === fence)
+    return [{ ...cleared(state, timeMs, false), attempts: 0, forgotten: fence }, { outcome: 'forgotten' }]
+  return [state, { outcome: resent && state.forgotten === fence ? 'forgotten' : 'unchanged' }]
+}
+
+function cleared({ fence, owner, attempts, gone, forgotten }: KeyState, atMs: number, hasLeft: boolean): KeyState {
+  return { fence, attempts, forgotten, gone: owner === undefined ? gone : { owner, atMs, hasLeft } }
+}
+
+export const textOf = ({ body }: StoredResult): string => Buffer.from(body as Uint8Array).toString()
+
+/** What a read shows of the state. */
+export function stateIn(record: AlonceRecord | undefined): KeyState {
+  if (record?.kind !== 'once')
+    return { fence: record?.fence ?? 0, owner: record?.holder?.owner, endsAtMs: record?.holder?.expiresAtMs }
+  const { fence, owner, expiresAtMs, retainUntilMs, result } = record
+  return { fence, owner, endsAtMs: expiresAtMs ?? retainUntilMs, result: result && textOf(result) }
 }

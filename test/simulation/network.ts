@@ -72,8 +72,8 @@ export function clone<T>(value: T): T {
   if (typeof value !== 'object' || value === null) return value
   if (value instanceof Uint8Array) return (value.length === 0 ? NO_BYTES : new Uint8Array(value)) as T
   if (Array.isArray(value)) return value.map(clone) as T
-  const copy: Record<string, unknown> = {}
-  for (const name in value) copy[name] = clone(value[name])
+  const copy: Record<string, unknown> = { ...(value as object) }
+  for (const name in value) if (typeof value[name] === 'object') copy[name] = clone(value[name])
   return copy as T
 }
 

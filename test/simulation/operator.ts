@@ -116,8 +116,8 @@ export class Operator {
             () => this.#world.faultsEnded || this.#change({ ...fault, draw: 1 - fault.draw }),
           )
         break
-      case 'wall-clock':
-        host.wallJump += (fault.draw - 0.5) * 1e9
+      case 'kill-then-power-cut':
+        host.duringNextWrite = () => this.#killThenCutPower(host, fault)
         break
     }
   }
@@ -127,9 +127,18 @@ export class Operator {
     return operations[peer % operations.length] as Operation
   }
 
-  #crash(host: Host, { draw, lastsMs }: Fault): void {
+  #crash(host: Host, { draw, lastsMs }: Pick<Fault, 'lastsMs' | 'draw'>): void {
     host.crash(draw < 0.4 ? 'process' : 'power')
     this.#world.scheduler.after(lastsMs * (0.2 + this.#random.fraction()), () => host.start())
+  }
+
+  /** The next process finds a write that only the kernel has, and relies on it. */
+  #killThenCutPower(host: Host, { draw, lastsMs }: Fault): void {
+    if (this.#world.faultsEnded) return
+    host.crash('process')
+    host.start()
+    const startMs = 30 * this.#world.profile.diskMs
+    this.#world.scheduler.after(startMs + draw * 60, () => this.#world.faultsEnded || this.#crash(host, { draw: 1, lastsMs }))
   }
 
   /** Restarts it several times within milliseconds, so that messages for one life arrive in the next. */

@@ -173,7 +173,7 @@ export type FaultKind =
   | 'loss'
   | 'transfer'
   | 'change'
-  | 'wall-clock'
+  | 'kill-then-power-cut'
 
 /** A fault. The meaning of its numbers depends on its kind. */
 export interface Fault {
@@ -218,7 +218,7 @@ const ALL: readonly FaultKind[] = [
   'change',
   'change',
   'change',
-  'wall-clock',
+  'kill-then-power-cut',
 ]
 
 /** In addition to those of `ALL`, which are a third of the faults in every theme. */
@@ -277,6 +277,7 @@ const OFTEN: Readonly<Record<Theme, readonly FaultKind[]>> = {
     'slow-disk',
   ],
   storage: [
+    'kill-then-power-cut',
     'stalled-disk',
     'stalled-disk',
     'stalled-disk',

@@ -36,3 +36,9 @@ export function mix(start: number, text: string): number {
   hash ^= hash >>> 15
   return Math.imul(hash, 0x2c1b3c6d) | 0
 }
+
+export function mixBytes(start: number, bytes: Uint8Array): number {
+  let hash = start ^ bytes.length
+  for (const byte of bytes) hash = Math.imul(hash ^ byte, 0x01000193)
+  return mix(hash, '')
+}

@@ -21,13 +21,14 @@ export class Scheduler {
    */
   run(isOver: () => boolean): Promise<void> {
     return new Promise((resolve, reject) => {
+      const settled = Promise.resolve()
       const step = (): void => {
         try {
           if (isOver()) resolve()
           else {
             this.#runNext()
             // When the promise queue is empty, the tick queue is next. Nothing in the simulation waits for anything else.
-            queueMicrotask(drained)
+            void settled.then(drained)
           }
         } catch (error) {
           reject(error)

@@ -3,8 +3,6 @@ import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { mutate, sourceOf } from '../mutants/mutant.ts'
 import { Leases } from './leases.ts'
-import { checkHistory, type HistoryOperation } from './linearizability.ts'
-import { type Action, counterModel, lockModel } from './models.ts'
 import { mutants } from './mutants.ts'
 import { runWorld } from './world.ts'
 
@@ -54,42 +52,6 @@ function seedOfCommit(): number {
 }
 
 describe('the checks', () => {
-  const add = (value: number | undefined, start: number, end: number): HistoryOperation<Action> => {
-    const reply = value === undefined ? undefined : ({ type: 'added', value } as const)
-    return { action: { type: 'command', operation: { type: 'add', key: 'c' }, reply }, start, end }
-  }
-  const read = (value: number, start: number, end: number): HistoryOperation<Action> => ({
-    action: { type: 'read', seen: { value, fence: 0, owner: undefined, expiresAtMs: undefined } },
-    start,
-    end,
-  })
-
-  test('find a read of old data, but accept one that overlaps with the write', () => {
-    expect(checkHistory([add(1, 0, 1), read(0, 2, 3)], counterModel)).toBe('not linearizable')
-    expect(checkHistory([add(1, 0, 4), read(0, 2, 3)], counterModel)).toBe('linearizable')
-  })
-
-  test('find a command that was executed twice, and accept both outcomes of one with an unknown outcome', () => {
-    expect(checkHistory([add(1, 0, 1), add(3, 2, 3)], counterModel)).toBe('not linearizable')
-    expect(checkHistory([add(undefined, 0, Number.POSITIVE_INFINITY), add(2, 2, 3)], counterModel)).toBe('linearizable')
-    expect(checkHistory([add(undefined, 0, Number.POSITIVE_INFINITY), add(1, 2, 3)], counterModel)).toBe('linearizable')
-  })
-
-  test('find a lock that is granted before the lease has expired', () => {
-    const acquired = (owner: string, [fence, timeMs]: readonly [number, number], start: number): HistoryOperation<Action> => ({
-      action: {
-        type: 'command',
-        operation: { type: 'acquire', key: 'l', owner, leaseMs: 100 },
-        reply: { type: 'acquired', fence, timeMs, expiresAtMs: timeMs + 100 },
-      },
-      start,
-      end: start + 1,
-    })
-    expect(checkHistory([acquired('a', [1, 0], 0), acquired('b', [2, 101], 10)], lockModel)).toBe('linearizable')
-    expect(checkHistory([acquired('a', [1, 0], 0), acquired('b', [2, 100], 10)], lockModel)).toBe('not linearizable')
-    expect(checkHistory([acquired('a', [1, 0], 0), acquired('b', [1, 101], 10)], lockModel)).toBe('not linearizable')
-  })
-
   test('V5 find two owners that hold the same lock in their view', () => {
     const leases = new Leases()
     expect(leases.granted({ key: 'l', owner: 'a', fence: 1, asked: 0, since: 5, until: 100 }, 5)).toBeUndefined()

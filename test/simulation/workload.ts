@@ -1,7 +1,9 @@
-import { type Attempt, type Client, LEASE_MS, RETAIN_MS } from './client.ts'
-import type { Leases } from './leases.ts'
-import type { Reply } from './machine.ts'
-import type { OnceOperation } from './once.ts'
+import type { LockAcquire, LockRenew, OnceBegin, OnceExtend } from '../../lib/records/command.ts'
+import type { RecordKey } from '../../lib/records/record.ts'
+import type { Answered, Client, Held } from './client.ts'
+import type { History } from './history.ts'
+import { Leases } from './leases.ts'
+import { textOf } from './models.ts'
 import type { Profile } from './profile.ts'
 import type { SeededRandom } from './random.ts'
 import { Results } from './results.ts'
@@ -12,12 +14,21 @@ export interface WorkloadWorld {
   readonly scheduler: Scheduler
   readonly random: SeededRandom
   readonly profile: Profile
-  readonly leases: Leases
+  readonly history: History
 }
+
+type Done = (reply?: Answered) => void
+
+const leaseMs = 150
+/** Short enough that some results expire during a run. */
+const retainMs = 400
+
+const keyOf = (kind: 'lock' | 'once', number: number): RecordKey => `${kind}${number}` as RecordKey
 
 /** What the clients do: some release and complete, some stop without a word, some continue after their lease has expired. */
 export class Workload {
   readonly #world: WorkloadWorld
+  readonly #leases = new Leases()
   readonly #results = new Results()
 
   constructor(world: WorkloadWorld) {
@@ -29,30 +40,53 @@ export class Workload {
     const { scheduler, random, profile } = this.#world
     if (scheduler.now > profile.horizonMs) return
     const again = (): void => scheduler.after(1 + random.below(30), () => this.live(client))
-    const key = random.below(profile.keys)
+    const number = random.below(profile.keys)
     const dice = random.fraction()
     const { held, attempt } = client
-    if (held && dice < 0.5) this.#useLock(client, again)
+    if (held && dice < 0.5) this.#useLock(client, held, again)
     else if (attempt && dice < 0.7) this.#useAttempt(client, attempt, again)
-    else if (dice < 0.35) client.execute({ type: 'add', key: `counter${key}` }, again)
-    else if (dice < 0.6 && !held)
-      client.execute({ type: 'acquire', key: `lock${key}`, owner: client.newOwner(), leaseMs: LEASE_MS }, again)
-    else if (dice < 0.8) this.begin(client, `once${key}`, again)
-    else client.read(random.pick([`counter${key}`, `lock${key}`, `once${key}`]), again)
+    else if (dice < 0.45) this.#acquire(client, keyOf('lock', number), again)
+    else if (dice < 0.8) this.#begin(client, keyOf('once', number), again)
+    else client.read(keyOf(random.pick(['lock', 'once']), number), again)
   }
 
-  #useLock(client: Client, done: () => void): void {
-    const { scheduler, random, leases } = this.#world
-    const { held } = client
-    if (!held) {
+  #acquire(client: Client, key: RecordKey, done: Done): void {
+    this.#take(client, { type: 'lock.acquire', key, owner: client.newOwner(), leaseMs }, done)
+  }
+
+  #begin(client: Client, key: RecordKey, done: Done): void {
+    this.#take(client, { type: 'once.begin', key, owner: client.newOwner(), leaseMs, retainMs }, done)
+  }
+
+  #take(client: Client, command: LockAcquire | OnceBegin, done: Done): void {
+    const { key, owner } = command
+    const asked = this.#world.scheduler.now
+    client.execute(command, (reply) => {
+      const { now } = this.#world.scheduler
+      if (reply && 'result' in reply) verifyNone(this.#results.replayed(key, { fence: reply.fence, value: textOf(reply.result) }))
+      if (reply?.outcome === 'acquired' || reply?.outcome === 'started') {
+        const { fence } = reply
+        verifyNone(this.#results.begun(key, fence, now))
+        verifyNone(this.#leases.granted({ key, owner, fence, asked, since: now, until: asked + leaseMs }, now))
+        client[reply.outcome === 'acquired' ? 'held' : 'attempt'] = { key, owner, fence }
+      }
+      done(reply)
+    })
+  }
+
+  #prolong(client: Client, command: LockRenew | OnceExtend, done: Done): void {
+    const until = this.#world.scheduler.now + leaseMs
+    client.execute(command, (reply) => {
+      if (reply?.outcome === 'renewed' || reply?.outcome === 'extended') this.#leases.renewed(command.key, command.owner, until)
+      else if (command.type === 'lock.renew') client.held = undefined
       done()
-      return
-    }
+    })
+  }
+
+  #useLock(client: Client, { key, owner, fence }: Held, done: Done): void {
+    const { scheduler, random } = this.#world
     if (random.happens(0.5)) {
-      client.execute({ ...held, type: 'renew', leaseMs: LEASE_MS }, (reply) => {
-        if (reply?.type !== 'renewed') client.held = undefined
-        done()
-      })
+      this.#prolong(client, { type: 'lock.renew', key, owner, fence, leaseMs }, done)
       return
     }
     client.held = undefined
@@ -61,45 +95,27 @@ export class Workload {
       done()
       return
     }
-    leases.left(held.key, held.owner, scheduler.now)
-    client.execute({ type: 'release', key: held.key, owner: held.owner }, done)
+    this.#leases.left(key, owner, scheduler.now)
+    client.execute({ type: 'lock.release', key, owner }, done)
   }
 
-  /** Begins an attempt. Without an answer the client asks again, with the same owner. */
-  begin(client: Client, key: string, done: (reply: Reply | undefined) => void): void {
-    const { scheduler, leases } = this.#world
-    const owner = client.newOwner()
-    const asked = scheduler.now
-    const operation: OnceOperation = { type: 'begin', key, owner, leaseMs: LEASE_MS, retainMs: RETAIN_MS, resent: false }
-    this.#sendTwice(client, operation, (reply) => {
-      const { now } = scheduler
-      if (reply?.type === 'replayed') verifyNone(this.#results.replayed(key, reply))
-      if (reply?.type === 'started') {
-        const { fence } = reply
-        verifyNone(this.#results.begun(key, fence, now))
-        verifyNone(leases.granted({ key, owner, fence, asked, since: now, until: asked + LEASE_MS }, now))
-        client.attempt = { key, owner, fence, resent: false }
-      }
-      done(reply)
-    })
-  }
-
-  #useAttempt(client: Client, attempt: Attempt, done: () => void): void {
+  #useAttempt(client: Client, attempt: Held, done: Done): void {
     const { scheduler, random } = this.#world
     const { key, owner, fence } = attempt
     const dice = random.fraction()
-    if (dice < 0.2) client.execute({ type: 'extend', key, owner, leaseMs: LEASE_MS, resent: false }, done)
-    else if (dice < 0.6) this.complete(client, attempt, done)
+    if (dice < 0.2) this.#prolong(client, { type: 'once.extend', key, owner, leaseMs }, done)
+    else if (dice < 0.6) this.#complete(client, attempt, done)
     // A zombie: it continues after its lease has expired long ago.
-    else if (dice < 0.75) scheduler.after(LEASE_MS * (1 + random.fraction()), () => this.complete(client, attempt, done))
+    else if (dice < 0.75) scheduler.after(leaseMs * (1 + random.fraction()), () => this.#complete(client, attempt, done))
     else if (dice < 0.85) {
       this.#endLease(client, attempt)
-      this.#abandon(client, attempt, (reply) => (reply && random.happens(0.4) ? this.#beginLate(client, attempt, done) : done()))
+      const beginLate = (): void => client.execute({ type: 'once.begin', key, owner, leaseMs, retainMs }, done)
+      client.execute({ type: 'once.abandon', key, owner }, random.happens(0.4) ? beginLate : done)
     } else if (dice < 0.92) {
       // An operator clears the record while an attempt may be running.
       this.#results.forgetting(key, fence)
       this.#endLease(client, attempt)
-      client.execute({ type: 'forget', key, owner: client.newOwner(), fence, resent: false }, done)
+      client.execute({ type: 'once.forget', key, owner: client.newOwner(), fence }, done)
     } else {
       // It stops without a word, as after a crash.
       client.attempt = undefined
@@ -107,57 +123,44 @@ export class Workload {
     }
   }
 
-  complete(client: Client, attempt: Attempt, done: (reply: Reply | undefined) => void): void {
-    const { key, owner, fence } = attempt
-    const until = this.#world.scheduler.now + RETAIN_MS
+  #complete(client: Client, attempt: Held, done: Done): void {
+    const { scheduler, random, history } = this.#world
+    const { key, owner } = attempt
+    const [value, until] = [`by ${owner}`, scheduler.now + retainMs]
+    const result = { form: 'value', codec: 'text', body: Buffer.from(value) } as const
     this.#endLease(client, attempt)
-    const operation: OnceOperation = { type: 'complete', key, owner, value: `by ${owner}`, retainMs: RETAIN_MS, resent: false }
-    this.#sendTwice(client, operation, (reply) => {
-      if (reply?.type === 'completed') verifyNone(this.#results.completed(key, { fence, value: operation.value, until }))
+    client.execute({ type: 'once.complete', key, owner, result, retainMs }, (reply) => {
+      // A completion names no fence, and a late duplicate of the begin may have got this owner a newer one.
+      if (reply?.outcome === 'completed')
+        verifyNone(this.#results.completed(key, { fence: history.stateAt(key, reply.index).fence, value, until }))
       // It abandons an attempt that may be completed by now.
-      if (reply || this.#world.random.happens(0.3)) done(reply)
-      else this.#abandon(client, attempt, done)
+      if (random.happens(reply ? 0.1 : 0.7)) client.execute({ type: 'once.abandon', key, owner }, done)
+      else done(reply)
     })
-  }
-
-  #abandon(client: Client, { key, owner }: Attempt, done: (reply: Reply | undefined) => void): void {
-    this.#sendTwice(client, { type: 'abandon', key, owner, resent: false }, done)
-  }
-
-  /** A delayed begin of an attempt that was abandoned since. */
-  #beginLate(client: Client, { key, owner }: Attempt, done: () => void): void {
-    client.execute({ type: 'begin', key, owner, leaseMs: LEASE_MS, retainMs: RETAIN_MS, resent: true }, done)
   }
 
   /** From now on no other client may rely on this attempt's lease. */
-  #endLease(client: Client, { key, owner }: Attempt): void {
+  #endLease(client: Client, { key, owner }: Held): void {
     client.attempt = undefined
-    this.#world.leases.left(key, owner, this.#world.scheduler.now)
+    this.#leases.left(key, owner, this.#world.scheduler.now)
   }
 
-  /** Without an answer the command is sent again as a new one, so that the record has to recognise it, not the session. */
-  #sendTwice(client: Client, operation: OnceOperation, done: (reply: Reply | undefined) => void): void {
-    client.execute(operation, (reply) => {
-      if (reply || this.#world.random.happens(0.3)) done(reply)
-      else client.execute({ ...operation, resent: true }, done)
-    })
-  }
-
-  /** Tries until the operation has a result, its own or another client's. */
-  untilResult(client: Client, { key, since }: { readonly key: string; readonly since: number }, done: () => void): void {
+  /** After the faults: tries until it has the lock, or the operation has a result, and then until it has read the record. */
+  untilServed(client: Client, [kind, number]: Parameters<typeof keyOf>, done: () => void): void {
     const { scheduler } = this.#world
-    const again = (): void => {
-      const waitedMs = scheduler.now - since
-      verify(waitedMs < 6 * LEASE_MS + 1000, () => `${key} has no result after ${waitedMs} ms, though no attempt is running`)
-      scheduler.after(20, () => this.untilResult(client, { key, since }, done))
+    const [key, since] = [keyOf(kind, number), scheduler.now]
+    const read = (): void => client.read(key, (isRead) => (isRead ? done() : scheduler.after(20, read)))
+    const ask = (): void => (kind === 'lock' ? this.#acquire(client, key, next) : this.#begin(client, key, next))
+    const next: Done = (reply) => {
+      const waitedMs = Math.round(scheduler.now - since)
+      if (reply?.outcome === 'acquired' || reply?.outcome === 'completed') read()
+      else if (client.attempt) this.#complete(client, client.attempt, next)
+      else {
+        verify(!reply || waitedMs < 20 * leaseMs, () => `${key} is still taken after ${waitedMs} ms, though no lease is renewed`)
+        scheduler.after(20, ask)
+      }
     }
-    this.begin(client, key, (begun) => {
-      const { attempt } = client
-      if (begun?.type === 'replayed') done()
-      else if (begun?.type === 'started' && attempt)
-        this.complete(client, attempt, (reply) => (reply?.type === 'completed' ? done() : again()))
-      else again()
-    })
+    ask()
   }
 }
 

@@ -1,13 +1,12 @@
 import type { MemberId } from '../../lib/raft/core/entry.ts'
 import { isLogFailure } from '../../lib/raft/log/failure.ts'
+import type { AppliedTo } from '../../lib/raft/node/applier.ts'
 import type { PeerMessage } from '../../lib/raft/node/ports.ts'
 import { VersionUnknown } from '../../lib/raft/node/versions.ts'
-import { Client, LEASE_MS } from './client.ts'
+import { Client } from './client.ts'
+import { type Execution, History } from './history.ts'
 import { Host } from './host.ts'
 import { Invariants } from './invariants.ts'
-import { Leases } from './leases.ts'
-import type { HistoryOperation } from './linearizability.ts'
-import { type Action, checkKey } from './models.ts'
 import { SimulatedNetwork } from './network.ts'
 import { Operator } from './operator.ts'
 import { Probes } from './probes.ts'
@@ -62,15 +61,15 @@ export class World {
   readonly #probes: Probes
   readonly #workload: Workload
   readonly #releases: Releases
-  readonly #leases = new Leases()
-  readonly #histories = new Map<string, HistoryOperation<Action>[]>()
+  readonly #history = new History()
   readonly #founders: readonly MemberId[]
   readonly #lines: string[] = []
   readonly #traces: boolean
   #digest = 0
+  #stampMs = 0
   #problem: Violation | undefined
   /** The hosts to check after the current task. */
-  readonly #stepped = new Set<Host>()
+  readonly #stepped: Host[] = []
   faultsEnded = false
 
   constructor({ seed, keep, horizonMs, trace }: WorldOptions) {
@@ -99,26 +98,21 @@ export class World {
       hosts: () => this.hosts,
       leader: () => this.leader(),
       faultsEnded: () => this.faultsEnded,
-      guard: (work) => this.#guard(work),
     })
     this.#releases = new Releases(new SeededRandom(seed, 'releases'))
     const { scheduler } = this
-    this.#workload = new Workload({ scheduler, random: this.#random, profile: this.profile, leases: this.#leases })
+    this.#workload = new Workload({ scheduler, random: this.#random, profile: this.profile, history: this.#history })
   }
 
   #client(name: string): Client {
     return new Client(
       {
         scheduler: this.scheduler,
-        leases: this.#leases,
+        history: this.#history,
+        invariants: this.invariants,
         hosts: () => this.hosts,
         delay: () => (!this.faultsEnded && this.#random.happens(this.profile.loss) ? undefined : this.network.delay()),
         ghosts: () => (this.faultsEnded ? 0 : this.profile.repeats),
-        record: (key, operation) => {
-          const history = this.#histories.get(key) ?? []
-          this.#histories.set(key, history)
-          history.push(operation)
-        },
         log: (line) => this.log(line),
       },
       name,
@@ -127,9 +121,9 @@ export class World {
   }
 
   log(line: string): void {
-    const text = `${this.scheduler.now.toFixed(3)} ${line}`
-    this.#digest = mix(this.#digest, text)
-    if (this.#traces) this.#lines.push(text)
+    const { now } = this.scheduler
+    this.#digest = mix(this.#digest ^ (now * 1000), line)
+    if (this.#traces) this.#lines.push(`${now.toFixed(3)} ${line}`)
   }
 
   count(what: string): void {
@@ -146,12 +140,17 @@ export class World {
         send: (from, message) => this.#guard(() => this.#send(from, message)),
         opened: (opened) => this.#guard(() => this.#opened(opened)),
         stopped: (dead, error) => this.#guard(() => this.#stopped(dead, error)),
-        stepped: (stepped) => this.#stepped.add(stepped),
+        stepped: (stepped) => this.#stepped.push(stepped),
         release: (id) => this.#releases.start(id),
+        watch: (own) => ({
+          advanced: (timeMs) => this.#guard(() => this.#advanced(timeMs)),
+          executed: (execution, version) => this.#guard(() => this.#executed(own, execution, version)),
+        }),
         options: (own) => ({
           observer: {
             applied: (entry) => this.#guard(() => this.invariants.applied(own.id, entry, stateOf(own))),
             restored: () => this.#guard(() => this.#restored(own)),
+            callbackFailed: (error) => this.#report(error),
             snapshotTaken: () => this.count('snapshots taken'),
             snapshotRefused: () => this.count('snapshots refused'),
             full: () => this.count('full disks'),
@@ -166,9 +165,28 @@ export class World {
     return host
   }
 
+  #advanced(stampMs: number): void {
+    if (stampMs <= this.#stampMs) return
+    this.#stampMs = stampMs
+    for (const client of this.#clients) client.verifyClock(stampMs)
+    this.#probes.verifyClock(stampMs)
+  }
+
+  #executed({ release }: Host, execution: Execution, version: number): void {
+    verify(version <= release, () => `release ${release} applies a command by version ${version}`)
+    if (execution.index <= this.invariants.highestApplied) return
+    verify(execution.timeMs === this.#stampMs, () => `the time goes back from ${this.#stampMs} to ${execution.timeMs}`)
+    this.#history.executed(execution)
+  }
+
+  #checkSnapshot(host: Host, at: AppliedTo): void {
+    this.invariants.restored(host.id, at, stateOf(host))
+    for (const key of this.#history.keys) this.#history.seen(key, at.index, host.machine.records.get(key))
+  }
+
   #restored(host: Host): void {
     this.count('snapshots installed')
-    if (host.node) this.invariants.restored(host.id, host.node.applied, stateOf(host))
+    if (host.node) this.#checkSnapshot(host, host.node.applied)
   }
 
   /** The first violation ends the run. It must not be thrown into the node, which would change its behaviour. */
@@ -177,9 +195,13 @@ export class World {
     try {
       work()
     } catch (error) {
-      this.#problem =
-        error instanceof Violation ? error : new Violation(`unexpected error: ${(error as Error).stack ?? String(error)}`)
+      this.#report(error)
     }
+  }
+
+  #report(error: unknown): void {
+    this.#problem ??=
+      error instanceof Violation ? error : new Violation(`unexpected error: ${(error as Error).stack ?? String(error)}`)
   }
 
   #send(from: Host, message: PeerMessage): void {
@@ -199,7 +221,7 @@ export class World {
     const { term, vote, commit } = node.status()
     this.invariants.restarted(host.id, node.durable, { term, vote, commit })
     const at = node.applied
-    if (at.index > 0) this.invariants.restored(host.id, at, stateOf(host))
+    if (at.index > 0) this.#checkSnapshot(host, at)
     this.#check(host)
     this.#probes.started(host)
   }
@@ -239,10 +261,13 @@ export class World {
     this.#probes.begin()
     await this.#until(this.profile.horizonMs, () => false)
     if (!this.#problem) await this.#settle()
-    for (const client of this.#clients) client.end()
-    if (!this.#problem) this.#guard(() => this.#checkHistories())
     const { seed, faults } = this
-    const counts = { ...this.counts, elections: this.invariants.elections, decided: this.invariants.highestApplied }
+    const counts = {
+      ...this.counts,
+      operations: this.#history.operations,
+      elections: this.invariants.elections,
+      decided: this.invariants.highestApplied,
+    }
     const { horizonMs } = this.profile
     return {
       seed,
@@ -259,17 +284,14 @@ export class World {
   async #until(ms: number, isDone: () => boolean): Promise<boolean> {
     let isEnded = false
     const isOver = (): boolean => {
-      for (const host of this.#stepped) this.#guard(() => this.#check(host))
-      this.#stepped.clear()
+      for (let host = this.#stepped.pop(); host; host = this.#stepped.pop()) this.#check(host)
       isEnded = isDone()
       return isEnded || this.#problem !== undefined || this.scheduler.next > ms
     }
     try {
       await this.scheduler.run(isOver)
     } catch (error) {
-      this.#guard(() => {
-        throw error
-      })
+      this.#report(error)
     }
     return isEnded && this.#problem === undefined
   }
@@ -292,7 +314,7 @@ export class World {
     const isServed = await this.#until(this.scheduler.now + SETTLE_MS, () => served.left === 0)
     this.#guard(() => verify(isServed, () => `the group does not serve within ${SETTLE_MS} ms: ${this.#describeMembers()}`))
     const isAgreed = (): boolean => this.#hasConverged() && this.#isUpgraded()
-    const agreed = await this.#until(this.scheduler.now + SETTLE_MS, isAgreed)
+    const agreed = await this.#until(this.scheduler.now + SETTLE_MS, this.#nowAndThen(isAgreed))
     this.#guard(() => verify(agreed, () => `the members do not agree in the end: ${this.#describeMembers()}`))
     const waste = (): string => this.hosts.flatMap((host) => wasteOf(host, this.profile)).join('; ')
     const isTidy = await this.#until(
@@ -320,33 +342,12 @@ export class World {
       })
   }
 
-  /** Takes every lock, adds to every counter and completes every operation. Unrenewed leases must expire in time. */
+  /** Takes every lock and completes every operation. Unrenewed leases must expire in time. */
   #serve(): { left: number } {
-    const served = { left: 3 * this.profile.keys }
-    for (let key = 0; key < this.profile.keys; key++) {
-      const adder = this.#client(`adder${key}`)
-      const locker = this.#client(`locker${key}`)
-      const started = this.scheduler.now
-      const add = (): void =>
-        adder.execute({ type: 'add', key: `counter${key}` }, (reply) =>
-          reply ? adder.read(`counter${key}`, () => served.left--) : add(),
-        )
-      const lock = (): void =>
-        locker.execute({ type: 'acquire', key: `lock${key}`, owner: locker.newOwner(), leaseMs: LEASE_MS }, (reply) => {
-          const waitedMs = this.scheduler.now - started
-          this.#guard(() =>
-            verify(
-              waitedMs < 6 * LEASE_MS + 1000,
-              () => `lock${key} could not be acquired for ${waitedMs} ms, though its lease is not renewed`,
-            ),
-          )
-          if (reply?.type === 'acquired') served.left--
-          else this.scheduler.after(20, lock)
-        })
-      add()
-      lock()
-      this.#workload.untilResult(this.#client(`caller${key}`), { key: `once${key}`, since: started }, () => served.left--)
-    }
+    const served = { left: 2 * this.profile.keys }
+    for (let key = 0; key < this.profile.keys; key++)
+      for (const kind of ['lock', 'once'] as const)
+        this.#workload.untilServed(this.#client(`last-${kind}${key}`), [kind, key], () => served.left--)
     return served
   }
 
@@ -397,18 +398,6 @@ export class World {
       return `${id} ${state}${status ? ` ${status.role} of ${status.term}, voters ${status.configuration.voters}, version ${node?.version}, log ${status.lastIndex}, commit ${status.commit}, applied ${status.applied}` : ''}`
     }
     return this.hosts.map(one).join('; ')
-  }
-
-  #checkHistories(): void {
-    for (const [key, history] of [...this.#histories].sort(([a], [b]) => (a < b ? -1 : 1))) {
-      const verdict = checkKey(key, history)
-      this.count(verdict)
-      if (verdict === 'not linearizable')
-        for (const { action, start, end } of history)
-          this.log(`  ${key} ${start.toFixed(2)} to ${end.toFixed(2)}: ${JSON.stringify(action)}`)
-      this.counts['operations'] = (this.counts['operations'] ?? 0) + history.length
-      verify(verdict !== 'not linearizable', () => `the history of ${key} is not linearizable (${history.length} operations)`)
-    }
   }
 }
 
