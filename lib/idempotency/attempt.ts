@@ -1,9 +1,9 @@
 import { hasRun } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { askHook } from '../events.ts'
-import type { LeaseSignal } from '../lease/ended.ts'
+import { LeaseEndedError, type LeaseSignal } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
-import type { Replies } from '../records/command.ts'
+import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
 import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
@@ -13,6 +13,9 @@ import { checkedName, type Operation, type OwnedOperation } from './operation.ts
 import { MAX_LEASE_MS, type Plan } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { completeInTransaction, completeWithin, type TransactionOutcome } from './transact.ts'
+
+/** Less than this fails for its size nowhere. */
+const LARGE_BYTES = 65_536
 
 type Completion = Replies['once.complete']['outcome']
 
@@ -92,25 +95,22 @@ export class Attempt {
   async complete(value: unknown, policy: ResultPolicy = this.#policyFor(value)): Promise<unknown> {
     if (this.#ended) return value
     this.#ended = true
+    // The function has not waited for `transact`, and so has not heard that nothing was written.
+    if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const transacted = await this.#afterTransaction()
     const timing = this.claim.startTiming()
-    if (transacted?.outcome === 'completed') {
-      const { value, within } = transacted
-      // Without an answer, the function's word counts.
-      const refusal = await within?.refusal().catch(() => undefined)
-      if (refusal === 'unrecorded') {
-        this.#ended = false
-        this.#transacted = undefined
-        return this.complete(value, 'store')
+    if (transacted) {
+      if (transacted.outcome !== 'completed') return this.#successorsOutcome()
+      if (!transacted.within) return transacted.value
+      const ending = await transacted.within.ending()
+      if (typeof ending === 'object') return this.#refuse(ending)
+      if (ending === 'committed') {
+        this.#reportCompletion('completed', timing, undefined)
+        return transacted.value
       }
-      if (refusal) {
-        await this.#abandon()
-        throw refusal
-      }
-      if (within) this.#reportCompletion('completed', timing, undefined)
-      return value
+      // The function's word counts: it may have caught the failure of its transaction, and says so.
+      if (ending === 'unknown') return value
     }
-    if (transacted) return this.#successorsOutcome()
     if (policy === 'retry') {
       await this.#abandon()
       return value
@@ -119,6 +119,11 @@ export class Attempt {
     const outcome = typeof result === 'string' ? await this.#unstorable(result, timing) : await this.#store(result, timing)
     if (outcome === 'uncertain' && !(await this.#wasReplaced())) return value
     return outcome === 'lost' || outcome === 'uncertain' ? this.#successorsOutcome() : value
+  }
+
+  async #refuse(error: unknown): Promise<never> {
+    await this.#abandon()
+    throw error
   }
 
   /** After a completion without an answer: whether the record shows another attempt's result. */
@@ -132,6 +137,12 @@ export class Attempt {
   async fail(error: unknown): Promise<void> {
     if (this.#ended) return
     this.#ended = true
+    const { call, lease } = this.claim
+    // A signal of ours has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for.
+    if (call.plan.hold && (lease.end || error instanceof LeaseEndedError)) {
+      lease.finish('finished')
+      return this.claim.report('abandon-failed', { reason: 'unknown' })
+    }
     const transacted = await this.#afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
@@ -205,6 +216,10 @@ export class Attempt {
       if (error instanceof InvariantError) throw error
       // The store's own limit may be lower than it says.
       if (isAlonceError(error, 'RESULT_TOO_LARGE') && code === undefined) return this.#unstorable('RESULT_TOO_LARGE', timing)
+      if (await this.#completedWithout(command)) {
+        this.#reportCompletion('completed', timing, 'RESULT_TOO_LARGE')
+        return 'completed'
+      }
       this.#report('completion-failed', timing, { code: isAlonceError(error) ? error.code : undefined })
       // The caller gets its answer now. A completion that arrives later still spares the next one another run.
       const completed = delivery.whileOurs().then((late) => this.#reportCompletion(late.outcome, timing, code))
@@ -213,6 +228,15 @@ export class Attempt {
     } finally {
       lease.finish('finished')
     }
+  }
+
+  /** A large result may be more than the line or the server takes, each time anew. That the function has run matters more. */
+  async #completedWithout(command: OnceComplete): Promise<boolean> {
+    const { plan, limit } = this.claim.call
+    if ((command.result.body as Uint8Array).byteLength < LARGE_BYTES || plan.onUnstorable !== 'hold') return false
+    const options = { resent: true, timeoutMs: limit.requestMs(this.claim.startTiming().startedAt) }
+    const reply = await plan.store.execute({ ...command, result: unstorable('RESULT_TOO_LARGE') }, options).catch(() => undefined)
+    return reply?.outcome === 'completed'
   }
 
   #reportCompletion(outcome: Completion, timing: Timing, code: UnstorableCode | undefined): void {

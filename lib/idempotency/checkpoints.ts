@@ -46,6 +46,7 @@ export class Checkpoints {
     // A step that is under way comes to its end, with those within it.
     const isWithin = outer.some((step) => step.startsWith(owner))
     if (lease.isClosed || (this.#isOver && !isWithin)) throw lease.endedError()
+    lease.assertHeld() // after a pause, the timer that ends the lease may not have fired yet
     if (this.#stored.size + this.#own.size >= MAX_CHECKPOINTS) throw tooMany()
     const run = surrounding.run([...outer, id], () => this.#run(name, fn))
     this.#own.set(name, run)

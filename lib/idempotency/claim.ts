@@ -39,7 +39,7 @@ export const reporter =
 /** How long the caller's answer may be held up by a write that the store does not take. */
 const PATIENCE_MS = 10_000
 const PAUSE_MS = [100, 2000] as const
-/** Refusals that may pass: an outage, expired credentials, a permission or a table that is being restored. */
+/** Refusals that may pass: an outage, expired credentials, a permission or a table that is being restored. And those that say so. */
 const PASSING: ReadonlySet<ErrorCode> = /* @__PURE__ */ new Set(['STORE_UNAVAILABLE', 'STORE_DENIED', 'STORE_NOT_FOUND'])
 
 const EVENT: { readonly [event in LeaseEvent]: OnceEventName } = {
@@ -160,7 +160,7 @@ export class Delivery<R> {
   #pauseMs(leftMs: (now: ClockReading) => number): number {
     const { clock, random } = this.#claim.call.plan.store.runtime
     const pauseMs = backOffMs(random, this.#failures - 1, PAUSE_MS)
-    const mayPass = isAlonceError(this.#failure) && PASSING.has(this.#failure.code)
+    const mayPass = isAlonceError(this.#failure) && (PASSING.has(this.#failure.code) || this.#failure.retryAfterMs)
     if (mayPass && pauseMs <= leftMs(readClock(clock))) return pauseMs
     throw isAlonceError(this.#failure) ? (this.#unanswered ?? this.#failure) : this.#failure
   }

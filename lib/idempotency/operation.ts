@@ -54,8 +54,9 @@ export interface Operation {
   transact<R>(items: readonly TransactItem[], result: R): Promise<R>
   /**
    * Completes the operation with `result` in a transaction that you have opened in the store's own PostgreSQL: committed or rolled back
-   * with all that you write there. `within` is its client. Call it last, and commit before the function returns. The caller gets `result`,
-   * whatever the function returns afterwards. After a rollback the operation goes on: try the whole transaction again, or throw. Not in a
+   * with all that you write there. `within` is its client. Call it last, and commit before the function returns. Return what it returns:
+   * the caller gets `result` if it is seen to be committed, and else what the function returns.
+   * After a rollback the operation goes on: try the whole transaction again, or throw. Not in a
    * savepoint: if only that is rolled back, the rest is committed without the completion.
    *
    * @throws LeaseEndedError when another attempt owns the operation now, AlonceError `LEASE_ENDED` when an earlier transaction has

@@ -77,6 +77,8 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
   let broken: unknown
   redis.on('error', (error) => {
     broken = error
+    // It would go on in database 0, among the records of others.
+    if ((error as { command?: { name: string } }).command?.name === 'select') redis.disconnect()
   })
   redis.on('connect', () => redis.stream.unref())
   return {

@@ -8,7 +8,7 @@ import type { Store } from './store.ts'
 export interface RedisOptions {
   /** A connected client of `ioredis` (also its `Cluster`) or `redis`, for Redis 5 or Valkey. */
   readonly client: Ioredis | NodeRedis
-  /** What all keys begin with. Default: `alonce:`. */
+  /** What all keys begin with, after the client's own `keyPrefix`. Default: `alonce:`. */
   readonly prefix?: string | undefined
 }
 
@@ -17,6 +17,7 @@ export interface RedisStoreOptions extends RedisOptions, RowStoreOptions {}
 /** What we need of a client of `ioredis`. */
 export interface Ioredis {
   call(command: string, ...args: string[]): Promise<unknown>
+  readonly options?: object | undefined
   /** Its socket. */
   readonly stream?: unknown
   /** Of a cluster: one client for each server. */
@@ -26,6 +27,7 @@ export interface Ioredis {
 /** What we need of a client of `redis`. */
 export interface NodeRedis {
   sendCommand(args: string[]): Promise<unknown>
+  readonly options?: object | undefined
 }
 
 /**
@@ -62,6 +64,9 @@ return {now, 1, next, body, purgeAtMs}`
 type Answer = readonly [now: unknown, applied: unknown, version: unknown, body: unknown, purgeAtMs: unknown]
 
 interface Connection {
+  /** The client's own, by which applications keep apart. `evaluate` puts it before the key. */
+  readonly keyPrefix: string
+  evaluate(script: string, key: string, args: readonly string[]): Promise<unknown>
   send(...parts: string[]): Promise<unknown>
   /** If they change during a command, the client may have sent it twice, without a word. */
   sockets(): readonly unknown[]
@@ -92,10 +97,11 @@ class HashRows implements Rows {
   }
 
   async list({ prefix, from = '0', most }: ListRows) {
-    const pattern = (this.#prefix + prefix).replace(/[\\*?[\]]/g, '\\$&')
-    const page = await this.#send('SCAN', from, 'MATCH', `${pattern}*`, 'COUNT', String(most))
+    const start = this.#connection.keyPrefix + this.#prefix
+    const pattern = (start + prefix).replace(/[\\*?[\]]/g, '\\$&')
+    const page = await this.#ask(({ send }) => send('SCAN', from, 'MATCH', `${pattern}*`, 'COUNT', String(most)))
     const [next, found] = page as readonly [unknown, readonly unknown[]]
-    const keys = [...new Set(found.map((key) => String(key).slice(this.#prefix.length)))]
+    const keys = [...new Set(found.map((key) => String(key).slice(start.length)))]
     const seen = await Promise.all(keys.map(async (key) => ({ key, ...(await this.load(key)) })))
     return {
       rows: seen.flatMap(({ key, row }) => (row ? [{ key, ...row }] : [])),
@@ -106,15 +112,15 @@ class HashRows implements Rows {
   }
 
   async #run(script: string, key: string, args: readonly (string | number)[]): Promise<Seen & { readonly applied: boolean }> {
-    const answer = await this.#send('EVAL', script, '1', this.#prefix + key, ...args.map(String))
+    const answer = await this.#ask(({ evaluate }) => evaluate(script, this.#prefix + key, args.map(String)))
     const [now, applied, version, body, purgeAtMs] = answer as Answer
     const row = version ? { version: Number(version), body: String(body), purgeAtMs: Number(purgeAtMs) || undefined } : undefined
     return { row, now: exactly(Number(now)), applied: Number(applied) === 1 }
   }
 
-  async #send(...parts: string[]): Promise<unknown> {
+  async #ask(request: (connection: Connection) => Promise<unknown>): Promise<unknown> {
     try {
-      return await this.#connection.send(...parts)
+      return await request(this.#connection)
     } catch (error) {
       throw failure(error)
     }
@@ -122,20 +128,30 @@ class HashRows implements Rows {
 }
 
 function connection(client: Ioredis | NodeRedis): Connection {
+  const keyPrefix = String(Reflect.get(client?.options ?? {}, 'keyPrefix') ?? '')
   if (client && 'call' in client && typeof client.call === 'function') {
     return {
+      keyPrefix,
+      // In small letters, or ioredis 5 does not find the key, and leaves its prefix out.
+      evaluate: (script, key, args) => client.call('eval', script, '1', key, ...args),
       send: (command = '', ...args) => client.call(command, ...args),
       sockets: () => (client.nodes?.() ?? [client]).map(({ stream }) => stream),
     }
   }
   if (client && 'sendCommand' in client && typeof client.sendCommand === 'function')
-    return { send: (...parts) => client.sendCommand(parts), sockets: () => [] }
+    return {
+      keyPrefix,
+      evaluate: (script, key, args) => client.sendCommand(['EVAL', script, '1', keyPrefix + key, ...args]),
+      send: (...parts) => client.sendCommand(parts),
+      sockets: () => [],
+    }
   throw configInvalid('client', 'must be a client of ioredis or redis.')
 }
 
 function failure(cause: unknown): AlonceError {
   const message = cause instanceof Error ? cause.message : String(cause)
   if (/\b(NOAUTH|WRONGPASS|NOPERM)\b/.test(message)) return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
+  if (/DB index|SELECT is not allowed/.test(message)) return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.
   return unanswered('redis', cause, !/^[A-Z]+ /.test(message))
 }

@@ -11,6 +11,7 @@ import {
   type Rows,
   type Seen,
   type Swapped,
+  transactionOpen,
   unanswered,
 } from './rows/rows.ts'
 import type { Store } from './store.ts'
@@ -224,10 +225,7 @@ function failure(cause: unknown, maybeApplied: boolean): AlonceError {
   const { errcode = 0, code: name } = cause as { readonly errcode?: number; readonly code?: string }
   const message = messageOf(cause)
   if (/in(side)? a transaction/.test(message))
-    return configInvalid(
-      'database',
-      'has a transaction open, which may take the record back. Give the store a "path", or a DatabaseSync of its own.',
-    )
+    return transactionOpen('database', 'which may take the record back. Give the store a "path", or a DatabaseSync of its own.')
   const isOtherTable = /no such column|no column named/.test(message)
   const code = name === 'ERR_INVALID_STATE' ? 'STORE_NOT_FOUND' : isOtherTable ? 'STORE_SCHEMA' : CODES[errcode & 0xff]
   return code ? new AlonceError(code, `SQLite: ${message}.`, { cause }) : unanswered('sqlite', cause, maybeApplied)

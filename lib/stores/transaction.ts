@@ -82,12 +82,10 @@ export interface Within {
   /** Nobody takes the lock over until the transaction has ended. After `lost` it can't be committed any more. */
   guard(key: RecordKey, grant: { readonly owner: string; readonly fence: Fence }): Promise<{ readonly outcome: 'held' } | Lost>
   /**
-   * For a function that has returned as if its transaction had been committed: why it was not. `undefined`: it was, or may still be.
-   * `unrecorded`: so it is, but without the completion, whose savepoint was rolled back.
-   *
-   * @throws AlonceError `STORE_UNAVAILABLE`
+   * What has become of the completion, when the function has returned. An error: all was rolled back. `unrecorded`: only its savepoint was.
+   * `unknown`: the transaction is still open, or the store does not answer. Never throws.
    */
-  refusal(): Promise<AlonceError | 'unrecorded' | undefined>
+  ending(): Promise<'committed' | 'unknown' | 'unrecorded' | AlonceError>
 }
 
 /** One of the items that the caller gave to `transact` was refused. Nothing was written, and the operation goes on. */

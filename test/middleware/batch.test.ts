@@ -81,6 +81,14 @@ describe('what comes in', () => {
     expect(identifiers(await handler({ Records: [another as never] }, context))).toEqual([''])
   })
 
+  test.each([{ EventSource: 'aws:sns' }, { eventSource: 'aws:s3' }])(
+    'I31 %o is refused: nobody would read the failures, and the event would be lost',
+    async (record) => {
+      const handler = idempotentBatch(() => Promise.reject(new Error('not paid')), { ...once(), key: () => 'p1' })
+      await expect(handler({ Records: [record as never] }, context)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+    },
+  )
+
   test('a standard queue’s message group (fair queues) is no order: its messages do not stop after a failure', async () => {
     const fair = ['bad', 'good'].map((id) => {
       const record = message(id)

@@ -37,10 +37,10 @@ function quiet(client: Redis): Redis {
   return client
 }
 
-const clients: { readonly [name: string]: (url: string) => Promise<RedisOptions['client']> } = {
-  ioredis: async (url) => quiet(new Redis(url, { enableReadyCheck: false })),
-  redis: async (url) => {
-    const client = createClient({ url }).on('error', () => undefined)
+const clients: { readonly [name: string]: (url: string, options?: { keyPrefix: string }) => Promise<RedisOptions['client']> } = {
+  ioredis: async (url, options) => quiet(new Redis(url, { ...options, enableReadyCheck: false })),
+  redis: async (url, options) => {
+    const client = createClient({ ...options, url }).on('error', () => undefined)
     open.push({ [Symbol.dispose]: () => client.destroy() })
     return client.connect()
   },
@@ -58,6 +58,15 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
     const store = redisStore({ client, prefix: `${name}:` })
     const charge = () => withIdempotency({ store, operation: 'charge', key: 'p1' }, async () => Math.random())
     expect(await charge()).toBe(await charge())
+  })
+
+  test('I22 shops that the client’s own keyPrefix keeps apart get their own receipts', async () => {
+    for (const shop of [`${name}-a`, `${name}-b`]) {
+      const client = await connect(server.url, { keyPrefix: `${shop}:` })
+      expect(await withIdempotency({ store: redisStore({ client }), operation: 'charge', key: 1 }, () => shop)).toBe(shop)
+      expect(await admin.keys(`${shop}:alonce:once/*`)).toHaveLength(1)
+      expect((await redisRows({ client }).list?.({ prefix: 'once/', from: undefined, most: 10_000 }))?.rows).toHaveLength(1)
+    }
   })
 
   test('rows tell the server’s time', async () => {

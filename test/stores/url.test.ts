@@ -71,6 +71,16 @@ test.each([
   await expect(program(url, ...hidden)).rejects.toMatchObject({ stderr: expect.stringContaining(advice) })
 })
 
+test.skipIf(missing).each([
+  ['ioredis', withIoredis],
+  ['redis', withNodeRedis],
+])('I22 %s: a database that Redis does not have is refused, not taken for the first one', async (name, connected) => {
+  const { client, close } = (await connected(new URL('/16', serverUrl('redis')).href, 60_000)) ?? notInstalled(name, name)
+  for (const key of ['first', 'again'])
+    await expect(redisRows({ client }).load(key)).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
+  await close()
+})
+
 describe.skipIf(missing)('a connection that has gone silent is replaced within one command', () => {
   const TIMEOUT_MS = 1000
   const clients = {

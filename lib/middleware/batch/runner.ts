@@ -59,9 +59,14 @@ export async function runBatch<R, C extends LambdaContext>(
   return failures
 }
 
+/** These have `Records` too, but take any answer for success. */
+const isNotification = (record?: { readonly eventSource?: string; readonly EventSource?: string }): boolean =>
+  /^aws:(sns|s3|ses)$/.test(record?.eventSource ?? record?.EventSource ?? '')
+
 function recordsOf<R>(event: { readonly Records: readonly R[] }): readonly R[] {
-  if (Array.isArray(event?.Records)) return event.Records
-  const message = 'The event has no Records: a batch handler belongs behind a queue or a stream, and gets its events as they are.'
+  if (Array.isArray(event?.Records) && !event.Records.some(isNotification)) return event.Records
+  const message =
+    'The event has no Records that can be returned as failed: a batch handler belongs behind a queue or a stream, and gets its events as they are.'
   throw new AlonceError('CONFIG_INVALID', message, { option: 'event' })
 }
 

@@ -68,7 +68,7 @@ function finding<A>(plan: Plan, answers: Answers<A>): Plan {
   const find: Reconcile = async (crashed) => {
     const decision = await reconcile(crashed)
     const isResult = typeof decision === 'object' && decision !== null && 'result' in decision
-    return isResult ? { result: await keptOf(decision.result, answers, 'onCrash') } : decision
+    return isResult ? { ...decision, result: await keptOf(decision.result, answers, 'onCrash') } : decision
   }
   return { ...plan, reconcile: find }
 }

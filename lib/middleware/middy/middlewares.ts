@@ -27,8 +27,8 @@ type WithOperation = Request['context'] & { alonce: { operation: Operation } }
  * because the handler still runs. A `timeoutEarlyResponse` of your own goes into `aloncePlugin({ timeoutEarlyResponse })`:
  * without that, middy hides it, and its answer would be taken for the handler's.
  *
- * What is stored is the response as it is when this middleware's turn comes: middlewares before it in the chain change it
- * afterwards, for a replay as for the first answer.
+ * What is stored is the response as it is when this middleware's turn comes. Middlewares before it in the chain change the first
+ * answer only: for a replay middy skips every `after`. If one of them sets the status or hides fields, use `makeIdempotent`.
  *
  * @throws AlonceError `CONFIG_INVALID` at once; each request rejects as a function of `makeIdempotent` does
  *

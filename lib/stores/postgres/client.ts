@@ -1,6 +1,6 @@
 import { callable } from '../../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
-import { unanswered } from '../rows/rows.ts'
+import { transactionOpen, unanswered } from '../rows/rows.ts'
 
 /**
  * A connection to PostgreSQL, or a pool of them: `Pool` or `Client` of `pg`, `sql` of `postgres`, or a PGlite. Statements have no names
@@ -91,9 +91,9 @@ async function askAlone(client: Connection, text: string, values: Value[]): Prom
 
 /** A ROLLBACK would forget what was acknowledged: a payment would run again, a lock would have two holders. */
 export const inTransaction = (): AlonceError =>
-  configInvalid(
+  transactionOpen(
     'client',
-    'has a transaction open, whose ROLLBACK would take the record back. Give the store a pool, or a client of its own; end each BEGIN with COMMIT or ROLLBACK.',
+    'whose ROLLBACK would take the record back. Give the store a pool, or a client of its own; end each BEGIN with COMMIT or ROLLBACK.',
   )
 
 /**

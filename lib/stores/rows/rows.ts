@@ -101,3 +101,7 @@ export const MAX_LATE_MS = 3_600_000
 /** For adapters. `maybeApplied`: whether the swap may have been applied. */
 export const unanswered = (name: string, cause: unknown, maybeApplied: boolean): AlonceError =>
   new AlonceError('STORE_UNAVAILABLE', `${name} did not serve the request. Try again later.`, { cause, maybeApplied })
+
+/** The caller has a transaction open on the store's connection. A mistake, but one that passes: a completion must be sent again. */
+export const transactionOpen = (option: string, problem: string): AlonceError =>
+  new AlonceError('CONFIG_INVALID', `Option "${option}" has a transaction open, ${problem}`, { option, retryAfterMs: 100 })

@@ -11,6 +11,7 @@ import type { RowsWithin } from './rows.ts'
 export class RecordsWithin implements Within {
   readonly #rows: RowsWithin
   readonly #call: () => RowsCall
+  #written: TokenCompletion | undefined
 
   /** `call`: for what is asked outside of the transaction. */
   constructor(rows: RowsWithin, call: () => RowsCall) {
@@ -28,6 +29,7 @@ export class RecordsWithin implements Within {
       const { record, reply } = transition(found, command, moment)
       if (record && reply.outcome === 'completed') {
         await this.#rows.write(key, rowOf(record))
+        this.#written = command
         return { outcome: 'completed' }
       }
     }
@@ -47,10 +49,23 @@ export class RecordsWithin implements Within {
     return isHeldBy(recordOf(seen?.row, key), grant) ? { outcome: 'held' } : this.#lost(key)
   }
 
-  async refusal(): Promise<AlonceError | 'unrecorded' | undefined> {
-    const { undone } = await this.#call().ask(() => this.#rows.ending())
-    if (undone !== 'all') return undone && 'unrecorded'
-    return new AlonceError('TRANSACTION_REFUSED', 'The transaction that completed the operation was rolled back. Try again.')
+  async ending(): ReturnType<Within['ending']> {
+    try {
+      if (await this.#isCommitted()) return 'committed'
+      const { undone } = await this.#call().ask(() => this.#rows.ending())
+      if (undone !== 'all') return undone ? 'unrecorded' : 'unknown'
+      return new AlonceError('TRANSACTION_REFUSED', 'The transaction that completed the operation was rolled back. Try again.')
+    } catch {
+      return 'unknown'
+    }
+  }
+
+  /** By the record itself: after a crash or a failover, another transaction may have the number of ours. */
+  async #isCommitted(): Promise<boolean> {
+    if (!this.#written) return false
+    const { key, token } = this.#written
+    const record = recordOf((await this.#call().load(key)).row, key)
+    return record?.kind === 'once' && record.token === token
   }
 
   async #lost(key: RecordKey): Promise<Lost> {

@@ -67,6 +67,17 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
     expect([record?.status, record?.crashed]).toEqual(['completed', undefined])
   })
 
+  test('I59 it says both, as many clients do: no failed payment counts as done', async () => {
+    const s = await stage(backend)
+    await crash(s)
+    const call = withIdempotency(
+      reconciling(s.actor(), () => ({ result: null, error: new Error('the provider is away') })),
+      () => 'a run',
+    )
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'CONFIG_INVALID' } })
+    expect(await s.record('charge', 'p1')).toMatchObject({ status: 'in-progress', hold: true })
+  })
+
   test('it says what the error is: it is final, and thrown again', async () => {
     const s = await stage(backend)
     await crash(s)

@@ -307,6 +307,17 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(sent(a, 'once.complete')).toBe(0)
   })
 
+  test('I34 and if that one is refused, the call fails: nothing counts as paid', async () => {
+    const s = await effectsStage()
+    const a = s.actor()
+    const call = withIdempotency(options(a), async (operation) => {
+      operation.transact([s.accounts.add('alice', 5, 'attribute_exists(pk)')], 'paid').catch(() => undefined)
+      return 'paid'
+    })
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'TRANSACTION_REFUSED' } })
+    expect(await s.world.run(withIdempotency(options(a), () => 'another run'))).toBe('another run')
+  })
+
   test('after it, the handle changes nothing more', async () => {
     const s = await effectsStage()
     const a = s.actor()

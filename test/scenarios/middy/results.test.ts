@@ -1,3 +1,4 @@
+import { makeIdempotent } from 'alonce'
 import { idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { hosts, open, type Payment, payment } from './stage.ts'
@@ -50,6 +51,21 @@ describe.each(hosts)('keys and results on $name under middy $major', (host) => {
     expect(replay).toEqual({ items: ['a'] })
     replay.items.push('mine')
     expect(await s.call(plain, payment('p1'))).toEqual({ items: ['a'] })
+  })
+
+  test('I32 middy skips every `after` for the middleware’s replay, and none for that of a wrapped handler', async () => {
+    const s = await open(host)
+    const refusing = {
+      after: (request: { response: unknown }) => {
+        request.response = { statusCode: 402 }
+      },
+    }
+    const decline = async (_: Payment) => 'declined'
+    const chained = s.middy().use(refusing).use(idempotent(s.once)).handler(decline)
+    const wrapped = s.middy().use(refusing).handler(makeIdempotent(decline, s.once) as never)
+    expect(await s.call(chained, payment('p1'))).toEqual({ statusCode: 402 })
+    expect(await s.call(chained, payment('p1'))).toBe('declined')
+    expect(await s.call(wrapped, payment('p1'))).toEqual({ statusCode: 402 })
   })
 
   test('I20 a missing key is refused, by both', async () => {

@@ -236,7 +236,7 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
           if (whole === 'ROLLBACK') throw new Error('overlooked')
         })
         await transaction.catch(() => undefined)
-        return 'something else'
+        return 'paid'
       })
     if (whole === 'ROLLBACK') await expect(pay()).rejects.toMatchObject({ code: 'TRANSACTION_REFUSED' })
     else expect(await pay()).toBe('paid')

@@ -1,0 +1,63 @@
+import { type Operation, withIdempotency, withLock } from 'alonce'
+import { describe, expect, test } from 'vitest'
+import { backends } from '../../support/backends.ts'
+import { type Actor, GRACE, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
+
+const base = (actor: Actor) =>
+  ({ store: actor.store, operation: 'charge', key: 'p1', leaseMs: LEASE, onEvent: actor.onEvent }) as const
+
+/** A provider that has charged and is slow to say so, behind a client with errors of its own. */
+const untilAborted = ({ signal }: Pick<Operation, 'signal'>): Promise<never> =>
+  new Promise((_, reject) => signal.addEventListener('abort', () => reject(new Error('Request was aborted.'))))
+
+describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
+  test.each(['retry', 'store'] as const)('I45 by the end of its invocation stays held, with onError %s', async (onError) => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold', onError } as const
+    const first = withIdempotency({ ...options, context: s.lambda(5000) }, untilAborted)
+    expect(await s.world.run(outcome(first))).toMatchObject({ error: { message: 'Request was aborted.' } })
+    await s.world.advance(LEASE + GRACE)
+    const second = withIdempotency(options, () => 'charged again')
+    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I52 by timeoutMs is reconciled', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), timeoutMs: 500, onCrash: { reconcile: () => ({ result: 'charged' }) } }
+    await s.world.run(outcome(withIdempotency(options, untilAborted)))
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(withIdempotency(options, () => 'charged again'))).toBe('charged')
+  })
+
+  test('I45 by the signal of a lock within it stays held', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const options = { ...base(a), onCrash: 'hold' } as const
+    const charge = () =>
+      withLock({ store: a.store, key: 'account', timeoutMs: 500 }, ({ signal }) =>
+        untilAborted({ signal }).catch(() => signal.throwIfAborted()),
+      )
+    await s.world.run(outcome(withIdempotency(options, charge)))
+    expect(a.client.pendingTimers).toBe(0)
+    const second = withIdempotency(options, () => 'charged again')
+    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I7 by a pause takes no further step, though none of its timers has fired yet', async () => {
+    const s = await stage(backend)
+    const [a, b] = [s.actor(), s.actor()]
+    const before = work()
+    let charges = 0
+    const charge = (operation: Operation) => operation.checkpoint('charge', () => ++charges)
+    const paused = outcome(withIdempotency(base(a), (operation) => before.run().then(() => charge(operation))))
+    await s.world.run(before.begun)
+    a.client.freeze()
+    await s.world.advance(LEASE + GRACE)
+    await s.world.run(withIdempotency(base(b), charge))
+    before.finish('')
+    await s.world.settle()
+    a.client.thaw()
+    expect(await s.world.run(paused)).toHaveProperty('error')
+    expect(charges).toBe(1)
+  })
+})

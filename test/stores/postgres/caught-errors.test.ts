@@ -1,0 +1,61 @@
+import { randomUUID } from 'node:crypto'
+import { currentOperation, type Operation, withIdempotency } from 'alonce'
+import { fetchIdempotency } from 'alonce/http'
+import { postgresStore, postgresTable } from 'alonce/postgres'
+import pg from 'pg'
+import { describe, expect, onTestFinished, test } from 'vitest'
+import { serverMissing, serverUrl } from '../../support/servers.ts'
+
+/** A store whose line can be cut, and a connection with an open transaction. */
+async function setUp() {
+  const table = `t_${randomUUID().replaceAll('-', '')}`
+  const pool = new pg.Pool({ connectionString: serverUrl('postgres') })
+  await pool.query(postgresTable(table))
+  const within = await pool.connect()
+  onTestFinished(() => {
+    within.release(true)
+    return pool.end()
+  })
+  await within.query('BEGIN')
+  const line = { isCut: false }
+  const query = (text: string, values: unknown[]) => (line.isCut ? Promise.reject(new Error('cut')) : pool.query(text, values))
+  const store = postgresStore({ client: { query }, table, requestTimeoutMs: 60_000 })
+  return { within, line, options: { store, operation: 'pay' } }
+}
+
+describe.skipIf(serverMissing('postgres'))('a function that catches the failure of its transaction, and says so', () => {
+  test('H3 the database has gone before the COMMIT: the client gets the 500, not the receipt', async () => {
+    const { within, line, options } = await setUp()
+    const pay = fetchIdempotency(async () => {
+      await currentOperation().complete(new Response('paid', { status: 201 }), { within })
+      await within.query('ROLLBACK')
+      line.isCut = true
+      return new Response('try again', { status: 500 })
+    }, options)
+    const response = await pay(new Request('https://example.com', { method: 'POST', headers: { 'Idempotency-Key': 'p1' } }))
+    expect(response.status).toBe(500)
+  })
+
+  test('I34 the COMMIT is lost, and the server still waits for it: the caller gets no receipt', async () => {
+    const { within, options } = await setUp()
+    const call = withIdempotency({ ...options, key: 'p1' }, async (operation) => {
+      await operation.complete('paid', { within })
+      return 'failed'
+    })
+    expect(await call).toBe('failed')
+  })
+
+  test('I34 a nested transaction is rolled back, payment and all: no receipt is stored', async () => {
+    const { within, options } = await setUp()
+    const call = (fn: (operation: Operation) => unknown) =>
+      withIdempotency({ ...options, key: 'p1', storeWhen: (result) => result !== 'failed' }, fn)
+    const first = call(async (operation) => {
+      await within.query('SAVEPOINT payment')
+      await operation.complete('never paid', { within })
+      await within.query('ROLLBACK TO payment; COMMIT')
+      return 'failed'
+    })
+    expect(await first).toBe('failed')
+    expect(await call(() => 'paid')).toBe('paid')
+  })
+})

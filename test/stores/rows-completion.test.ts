@@ -1,0 +1,71 @@
+import { randomBytes } from 'node:crypto'
+import { DatabaseSync } from 'node:sqlite'
+import { type Store, withIdempotency } from 'alonce'
+import { type Rows, rowStore, unanswered } from 'alonce/rows'
+import { sqliteStore } from 'alonce/sqlite'
+import { expect, test } from 'vitest'
+import { sleep } from '../../lib/runtime.ts'
+import { outcome } from '../scenarios/idempotency/stage.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
+import { World } from '../support/world.ts'
+
+const invoice = randomBytes(150_000).toString('base64')
+const options = (store: Store) => ({ store, operation: 'charge', key: 'p1', onEvent: () => undefined })
+
+/** What a duplicate gets, long after the lease. `carry`: the way of each write to the database. */
+async function duplicate(world: World, carry: (bytes: number) => unknown, more: object = {}) {
+  await import('node:zlib') // takes real time, which the world would not wait for
+  const rows = new MemoryRows(() => world.now)
+  const swap: Rows['swap'] = async (key, version, next) => {
+    await carry(next.body.length)
+    return rows.swap(key, version, next)
+  }
+  const runtime = world.client()
+  const store = rowStore({ name: 'rows', load: (key) => rows.load(key), swap }, { runtime })
+  expect(await world.run(withIdempotency({ ...options(store), ...more }, () => invoice))).toBe(invoice)
+  if ('context' in more) runtime.freeze()
+  await world.advance(120_000)
+  return world.run(outcome(withIdempotency(options(rowStore(rows, { runtime: world.client() })), () => 'charged again')))
+}
+
+test.each([
+  ['', {}],
+  [', on Lambda', { context: { getRemainingTimeInMillis: () => 3000 } }],
+])('I26 a result that the line is too slow for does not make the function run again%s', async (_, more) => {
+  const world = new World()
+  const { timer } = world.client()
+  const told = await duplicate(world, (bytes) => sleep(timer, bytes / 100), more)
+  expect(told).toMatchObject({ error: { code: 'RESULT_TOO_LARGE' } })
+})
+
+test('I26 nor does one that the server refuses for its size', async () => {
+  const told = await duplicate(new World(), (bytes) => {
+    if (bytes > 100_000) throw unanswered('rows', new Error('ERR max request size exceeded'), false)
+  })
+  expect(told).toMatchObject({ error: { code: 'RESULT_TOO_LARGE' } })
+})
+
+test.each([5000, 30_000])('I40 a large result outlasts an outage of %d ms', async (ms) => {
+  const world = new World()
+  const untilMs = world.now + ms
+  let writes = 0
+  const told = await duplicate(world, () => {
+    if (++writes > 1 && world.now < untilMs) throw unanswered('rows', new Error('away'), false)
+  })
+  expect(told).toEqual({ value: invoice })
+})
+
+test('I40 a completion that meets another request’s transaction on its connection is sent again', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const database = new DatabaseSync(':memory:')
+  const store = sqliteStore({ database, runtime })
+  const first = withIdempotency(options(store), () => {
+    database.exec('BEGIN')
+    runtime.timer.after(20, () => database.exec('COMMIT'))
+    return 'charged'
+  })
+  expect(await world.run(first)).toBe('charged')
+  await world.advance(120_000)
+  expect(await world.run(withIdempotency(options(store), () => 'charged again'))).toBe('charged')
+})
