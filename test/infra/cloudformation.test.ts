@@ -35,6 +35,8 @@ describe('cdk with a simulated AWS endpoint', () => {
       ...(await aws.open()),
       PATH: `${BIN}${delimiter}${process.env['PATH']}`,
       HOME: folder,
+      // cdk remembers accounts in the user's real home, whatever HOME says.
+      CDK_HOME: folder,
       CI: 'true',
       NO_COLOR: '1',
       // It is sent every half a minute, so only where the machine is slow.
@@ -60,9 +62,9 @@ describe('cdk with a simulated AWS endpoint', () => {
 
   const bucket = `cdk-hnb659fds-assets-${aws.account}-eu-central-1`
 
-  test('synth sends no requests', async () => {
+  test('synth looks nothing up: cdk only asks whose credentials it has', async () => {
     expect(await cdk('synth', '--quiet', '--output', assembly)).toMatchObject({ status: 0 })
-    expect(aws.asked).toEqual([])
+    expect([...new Set(aws.asked)]).toEqual(['sts GetCallerIdentity'])
   })
 
   test('bootstrap creates the bucket for assets, and stores its version', async () => {
