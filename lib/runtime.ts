@@ -34,6 +34,17 @@ const systemTimer: Timer = {
   },
 }
 
+/** The event loop, as a Raft member needs it. */
+export const systemLoop = {
+  soon(work: () => void): void {
+    setImmediate(work)
+  },
+  every(ms: number, work: () => void): () => void {
+    const handle = setInterval(work, ms)
+    return () => clearInterval(handle)
+  },
+}
+
 export interface Random {
   /** An unguessable id of at most 24 characters, safe in any key. */
   id(): string

@@ -43,19 +43,18 @@ const tsc = join(ROOT, 'node_modules/typescript/bin/tsc')
 const options = ['-p', join(ROOT, 'tsconfig.build.json'), '--emitDeclarationOnly', '--outDir', outdir]
 const { status } = spawnSync(process.execPath, [tsc, ...options], { cwd: ROOT, stdio: 'inherit' })
 if (status !== 0) process.exit(status ?? 1)
-await build({
-  entryPoints,
+const common = {
   outdir,
   outbase: ROOT,
   bundle: true,
-  splitting: true,
-  chunkNames: 'lib/shared/[hash]',
   packages: 'external',
   format: 'esm',
   platform: 'node',
   target: 'node22',
   sourcemap: true,
   sourcesContent: false,
-  plugins: [oneCore],
-})
+} as const
+await build({ ...common, entryPoints, splitting: true, chunkNames: 'lib/shared/[hash]', plugins: [oneCore] })
+// By itself: what it shared with the entry points would split their files further.
+await build({ ...common, entryPoints: [join(ROOT, 'lib/server/worker.ts')] })
 await bundleCommandLine(outdir)

@@ -8,6 +8,8 @@ export interface Backend {
   readonly store: Store
   /** For messages: `table "alonce", namespace "default"`. */
   readonly description: string
+  /** The store's time falls behind the calendar, so people are shown durations and no dates. */
+  readonly hasOwnTime?: boolean | undefined
   /** Reads a record without its result, which may be large or damaged. The read is linearizable. */
   read(key: RecordKey): Promise<AlonceRecord | undefined>
   /** What the store does for a command. Its errors name the library's options; these say what an operator can do. */

@@ -166,3 +166,17 @@ const MAX_DATE_MS = 8_640_000_000_000_000
 /** ISO 8601. @returns `undefined` if `Date` can't represent the time */
 export const iso = (ms: number | undefined): string | undefined =>
   ms === undefined || Math.abs(ms) > MAX_DATE_MS ? undefined : new Date(ms).toISOString()
+
+/** Removes the progress line from the terminal. */
+export const CLEAR_LINE = '\r\u001b[K'
+
+export interface StoreClock {
+  readonly now: number
+  /** As in `Backend`. */
+  readonly hasOwnTime?: boolean | undefined
+}
+
+export const moment = (ms: number, { now, hasOwnTime }: StoreClock): string =>
+  `${relativeTime(ms, now)}${hasOwnTime ? '' : ` (${iso(ms) ?? 'never'})`}`
+
+export const ending = (ms: number, clock: StoreClock): string => `${ms > clock.now ? 'ends' : 'ended'} ${moment(ms, clock)}`

@@ -24,7 +24,7 @@ export async function get(session: Session, key: RecordKey): Promise<number> {
   const view = viewOf(key, record, now)
   session.print(
     { ...view, clock: { earliest: iso(now.earliest), latest: iso(now.latest) } },
-    recordText(view, now.latest, session.terminal),
+    recordText(view, { now: now.latest, hasOwnTime: backend.hasOwnTime }, session.terminal),
   )
   return STATUS.done
 }
@@ -47,7 +47,7 @@ export async function watch(session: Session, key: RecordKey, options: WatchOpti
     if (record !== 'unavailable') {
       const now = backend.now()
       const observed: Observed = {
-        at: iso(now.latest),
+        at: iso(backend.hasOwnTime ? backend.store.runtime.clock.wall() : now.latest),
         ...(record ? viewOf(key, record, now) : { key, state: 'absent' as const }),
       }
       const current = comparable(observed, options)

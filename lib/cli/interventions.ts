@@ -140,7 +140,10 @@ async function intervene(session: Session, intervention: Intervention, { key, op
   const obstacle = intervention.obstacle(view)
   if (obstacle !== undefined) return session.nothing(obstacle)
   const fence = options.fence ?? onlyFence(view)
-  if (!options.yes && !(await confirm(session, recordText(view, now.latest, session.terminal), question))) {
+  if (
+    !options.yes &&
+    !(await confirm(session, recordText(view, { now: now.latest, hasOwnTime: backend.hasOwnTime }, session.terminal), question))
+  ) {
     session.note('Nothing was changed.')
     return STATUS.failed
   }

@@ -1,5 +1,5 @@
 import type { Backend, ListEntry } from './backend.ts'
-import { type Cell, columns, iso } from './format.ts'
+import { type Cell, CLEAR_LINE, columns, iso } from './format.ts'
 import { STATUS } from './host.ts'
 import { prefixOf } from './key-arguments.ts'
 import {
@@ -95,9 +95,6 @@ async function collect(session: Session, pages: ReturnType<Backend['list']>, fil
   }
   return { rows: sorted(rows), scanned, readUnits, next }
 }
-
-/** Removes the progress line from the terminal. */
-const CLEAR_LINE = '\r\u001b[K'
 
 const sorted = (rows: readonly Row[]): readonly Row[] => rows.toSorted((a, b) => (a.key < b.key ? -1 : 1))
 

@@ -1,7 +1,18 @@
 import { hash } from 'node:crypto'
 import type { AlonceRecord, Intervention, LockRecord, OnceRecord, RecordKey } from '../records/record.ts'
 import type { Interval } from '../records/time.ts'
-import { type Cell, type Color, columns, durationText, iso, relativeTime, type Terminal } from './format.ts'
+import {
+  type Cell,
+  type Color,
+  columns,
+  durationText,
+  ending,
+  iso,
+  moment,
+  relativeTime,
+  type StoreClock,
+  type Terminal,
+} from './format.ts'
 
 /**
  * - `held`, `running`: it has a holder, or a running attempt;
@@ -222,11 +233,12 @@ export function detailText(view: RecordView): string {
 }
 
 /** All fields of a record, one per line. */
-export function recordText(view: RecordView, now: number, terminal: Terminal): string {
+export function recordText(view: RecordView, clock: StoreClock, terminal: Terminal): string {
+  const { now } = clock
   const facts: readonly (readonly [string, Cell | string | undefined])[] = [
     ['state', stateCell(view.state)],
     ['fence', String(view.fence)],
-    ...(view.kind === 'lock' ? lockFacts(view, now) : onceFacts(view, now)),
+    ...(view.kind === 'lock' ? lockFacts(view, clock) : onceFacts(view, clock)),
     ['last release', releaseText(view, now)],
     ['intervention', interventionText(view.intervention, now)],
   ]
@@ -239,21 +251,21 @@ export function recordText(view: RecordView, now: number, terminal: Terminal): s
   return `${columns([[{ text: view.key, color: 'bold' }]], { ...terminal, width: undefined })}${columns(rows, terminal)}`
 }
 
-function lockFacts(view: LockView, now: number): readonly (readonly [string, string])[] {
+function lockFacts(view: LockView, clock: StoreClock): readonly (readonly [string, string])[] {
   return [
-    ...view.holders.map((holder) => ['holder', holderLine(holder, now)] as const),
+    ...view.holders.map((holder) => ['holder', holderLine(holder, clock)] as const),
     ['permits', view.limit === undefined ? '' : `${view.limit} in total`],
-    ...view.waiting.map((waiter) => ['waiting', inPlace(waiter, now)] as const),
+    ...view.waiting.map((waiter) => ['waiting', inPlace(waiter, clock.now)] as const),
   ]
 }
 
-const holderLine = (holder: HolderView, now: number): string => {
+const holderLine = (holder: HolderView, clock: StoreClock): string => {
   const share = {
     exclusive: '',
     shared: `, shared, fence ${holder.fence}`,
     permit: `, ${holder.weight} permit${holder.weight === 1 ? '' : 's'}, fence ${holder.fence}`,
   }[holder.mode]
-  return `${inPlace(holder, now)}${share}, lease ${ending(holder.expiresAtMs, now)}`
+  return `${inPlace(holder, clock.now)}${share}, lease ${ending(holder.expiresAtMs, clock)}`
 }
 
 const named = (owner: string, label: string | undefined): string =>
@@ -262,21 +274,17 @@ const named = (owner: string, label: string | undefined): string =>
 const inPlace = ({ owner, label, since }: WaiterView, now: number): string =>
   `${named(owner, label)}${since === undefined ? '' : ` for ${spanText(Date.parse(since), now)}`}`
 
-const ending = (ms: number, now: number): string => `${ms > now ? 'ends' : 'ended'} ${moment(ms, now)}`
-
-const moment = (ms: number, now: number): string => `${relativeTime(ms, now)} (${iso(ms) ?? 'never'})`
-
-function onceFacts(view: OnceView, now: number): readonly (readonly [string, string])[] {
+function onceFacts(view: OnceView, clock: StoreClock): readonly (readonly [string, string])[] {
   const { owner, label, since, attempt, expiresAtMs, replayedUntilMs, result, checkpoints, hold, epoch } = view
   return [
-    ['run by', owner === undefined ? '' : result ? named(owner, label) : inPlace({ owner, label, since }, now)],
-    ['completed', result && since !== undefined ? moment(Date.parse(since), now) : ''],
+    ['run by', owner === undefined ? '' : result ? named(owner, label) : inPlace({ owner, label, since }, clock.now)],
+    ['completed', result && since !== undefined ? moment(Date.parse(since), clock) : ''],
     ['attempt', String(attempt)],
-    ['lease', expiresAtMs === undefined ? '' : ending(expiresAtMs, now)],
+    ['lease', expiresAtMs === undefined ? '' : ending(expiresAtMs, clock)],
     ['after a crash', hold ? 'stays stuck until an operator decides: alonce retry, settle or forget' : ''],
     ['checkpoints', checkpoints.join(', ')],
     ['result', result ? `${result.form}, ${result.codec}, ${result.bytes} bytes` : ''],
-    ['replayed', replayedUntilMs === undefined ? '' : ending(replayedUntilMs, now)],
+    ['replayed', replayedUntilMs === undefined ? '' : ending(replayedUntilMs, clock)],
     ['forgotten', epoch > 0 ? 'what ran before; later runs have other downstream keys' : ''],
   ]
 }

@@ -1,6 +1,6 @@
 import { configInvalid } from '../errors.ts'
 import type { RecordKey } from '../records/record.ts'
-import { type Address, addressOf } from '../stores/address.ts'
+import { type Address, addressOf, type RaftAddress } from '../stores/address.ts'
 import type { Backend } from './backend.ts'
 import { errorLine, jsonLine, paintWith, printable, type Terminal } from './format.ts'
 import { type CliHost, STATUS, UsageError } from './host.ts'
@@ -56,6 +56,12 @@ export class Session {
     this.host.err.write(`alonce: ${printable(text)}\n`)
   }
 
+  /** A line of a server's log. */
+  log(value: object, text: string): void {
+    if (this.json) this.host.err.write(`${jsonLine(value)}\n`)
+    else this.note(text)
+  }
+
   /** Prints why the command has not done what was asked, with `--json` as an error. */
   refuse(code: string, reason: string): void {
     if (this.json) this.host.err.write(errorLine(code, reason))
@@ -109,6 +115,14 @@ export class Session {
     return this.options.table ?? (this.host.env['ALONCE_TABLE'] || undefined)
   }
 
+  /** The server that a command is for: by default the one that `alonce serve` starts in this environment. */
+  serverAddress(): RaftAddress {
+    const { ALONCE_LISTEN, ALONCE_SECRET } = this.host.env
+    const address = addressOf(this.#url ?? `raft://${ALONCE_LISTEN || '127.0.0.1'}`)
+    if (address.kind === 'raft') return { ...address, secret: address.secret ?? (ALONCE_SECRET || undefined) }
+    throw new UsageError(`This command is for alonce serve, not for ${address.name}. Name the server: --store raft://host:7420`)
+  }
+
   tableOptions(): TableOptions {
     const { namespace = 'default', region, endpoint } = this.options
     const tableName = this.#tableName
@@ -128,6 +142,7 @@ export class Session {
     if (address.kind === 'dynamodb') return this.#openTable({ ...address, namespace: address.namespace ?? 'default' })
     if (address.kind === 'memory')
       throw new UsageError('The store "memory:" is inside the process that uses it. No other process sees it.')
+    if (address.kind === 'raft') return (await import('./raft/backend.ts')).openRaft(this.serverAddress())
     const { openRows } = await import('./rows/open.ts')
     return openRows(address)
   }

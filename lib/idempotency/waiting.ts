@@ -50,7 +50,8 @@ export class WaitBudget {
       this.#wokenForExpiryMs = lease.expiresAtMs
       ms = endsInMs
     }
-    await sleep(timer, Math.min(ms, this.leftMs()), signal)
+    ms = Math.min(ms, this.leftMs())
+    await (store.changed?.(this.call.key, { ms, signal }) ?? sleep(timer, ms, signal))
     signal?.throwIfAborted()
   }
 }

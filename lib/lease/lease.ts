@@ -199,8 +199,10 @@ export class Lease {
 
   #endAt(now: ClockReading): LeaseEnd | undefined {
     if (this.recordLeftMs(now) <= 0) return 'expired'
-    if (this.#held.limit.workLeftMs(now) <= 0) return 'deadline'
-    return this.leftMs(now) <= 0 ? 'expired' : undefined
+    const isTrusted = this.leftMs(now) > 0
+    // The last lease is cut to the call's time. Trust in it ends a moment sooner, since the store's time is not known exactly.
+    if (this.#held.limit.workLeftMs(now) <= (isTrusted ? 0 : marginMs(this.#held.leaseMs))) return 'deadline'
+    return isTrusted ? undefined : 'expired'
   }
 
   async #sendRenewal(leaseMs: number): Promise<void> {

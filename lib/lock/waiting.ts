@@ -125,7 +125,7 @@ class Contender {
 
   /** Waits by reading, and writes only when the lock seems free. The last read is at the very end of the wait. */
   async #wait(first: HeldByOther): Promise<Acquisition> {
-    const { store } = this.#request
+    const { store, key, share } = this.#request
     const sinceMs = monotonic(this.#request)
     let held = first
     let backOff = startBackOff({ fence: first.fence, atMs: sinceMs })
@@ -137,7 +137,8 @@ class Contender {
       const untilEndMs = held.holder.expiresAtMs - store.now().earliest + 1 + fraction * END_JITTER_MS
       const placeMs = this.#place?.pauseMs(fraction)
       const pauseMs = placeMs === undefined ? pause.ms : Math.min(placeMs, untilEndMs > END_JITTER_MS ? untilEndMs : placeMs)
-      await this.#sleep(Math.min(left, pauseMs))
+      const ms = Math.min(left, pauseMs)
+      await (store.changed?.(key, { ms, signal: this.#signal(), owner: this.#owner, share }) ?? this.#sleep(ms))
       if (this.#isOver()) break
       const writes = this.#writes
       outcome = await this.#readAgain(held)
@@ -161,9 +162,12 @@ class Contender {
   }
 
   #sleep(ms: number): Promise<void> {
-    const { signal, store } = this.#request
-    const stopped = this.#stopped.signal
-    return sleep(store.runtime.timer, ms, signal ? AbortSignal.any([stopped, signal]) : stopped)
+    return sleep(this.#request.store.runtime.timer, ms, this.#signal())
+  }
+
+  #signal(): AbortSignal {
+    const { signal } = this.#request
+    return signal ? AbortSignal.any([this.#stopped.signal, signal]) : this.#stopped.signal
   }
 
   #now(): ClockReading {

@@ -1,7 +1,7 @@
 import { configInvalid } from '../errors.ts'
 
 /** Where a store is: a URL, taken apart. `name` is for messages: it has no password and no parameters. */
-export type Address = { readonly kind: 'memory'; readonly name: string } | DynamoDBAddress | DatabaseAddress
+export type Address = { readonly kind: 'memory'; readonly name: string } | DynamoDBAddress | RaftAddress | DatabaseAddress
 
 export interface DynamoDBAddress {
   readonly kind: 'dynamodb'
@@ -10,6 +10,13 @@ export interface DynamoDBAddress {
   readonly namespace: string | undefined
   readonly region: string | undefined
   readonly endpoint: string | undefined
+}
+
+export interface RaftAddress {
+  readonly kind: 'raft'
+  readonly name: string
+  readonly servers: readonly string[]
+  readonly secret: string | undefined
 }
 
 export interface QuorumAddress {
@@ -72,6 +79,11 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
     const { region, endpoint, namespace } = own
     return { kind: 'dynamodb', name: `dynamodb://${tableName}`, tableName, namespace, region, endpoint }
   },
+  raft: (text) => {
+    const [, secret, servers] = /^\/\/(?::?(.*)@)?([^/@]+)\/?$/.exec(partsOf(text, []).place) ?? []
+    if (servers === undefined) throw invalid('must name the server: "raft://127.0.0.1:7420", or "raft://:SECRET@host:7420".')
+    return { kind: 'raft', name: `raft://${servers}`, servers: servers.split(','), secret: secret && decoded(secret) }
+  },
   quorum: (text) => {
     const urls = text.slice('quorum:'.length).split(/\s+/)
     const members = urls.filter((url) => url !== '').map(addressOf)
@@ -85,7 +97,7 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
 }
 
 /** Which schemes there are, for messages. */
-const KNOWN = '"sqlite:", "postgres://", "redis://", "rediss://", "dynamodb://", "quorum:" or "memory:"'
+const KNOWN = '"sqlite:", "postgres://", "redis://", "rediss://", "dynamodb://", "raft://", "quorum:" or "memory:"'
 
 /** @throws AlonceError `CONFIG_INVALID`, without the URL: it may have a password */
 export function addressOf(url: string | undefined): Address {

@@ -1,5 +1,5 @@
 import { configInvalid } from '../errors.ts'
-import type { Command, ReplyTo, SendOptions, Transitioned } from '../records/command.ts'
+import type { Command, ReplyTo, SendOptions, Share, Transitioned } from '../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../records/record.ts'
 import type { ClockReading, Interval, Moment } from '../records/time.ts'
 import type { Runtime } from '../runtime.ts'
@@ -44,8 +44,23 @@ export interface Store {
   /** The record as it is now, by a linearizable read, its result included. */
   read(key: RecordKey, options?: SendOptions): Promise<AlonceRecord | undefined>
 
+  /**
+   * A waiter's pause between two reads, where the store can end it early: as soon as a write has made way for this waiter. It decides
+   * nothing, and never rejects.
+   */
+  changed?(key: RecordKey, waiting: Waiting): Promise<void>
+
   /** The store's clock as this process knows it, without a request. `at`: a reading of our clocks. Default: read anew. */
   now(at?: ClockReading): Interval
+}
+
+export interface Waiting {
+  /** The longest pause, in milliseconds. */
+  readonly ms: number
+  readonly signal?: AbortSignal | undefined
+  /** For a lock: as in the acquire. */
+  readonly owner?: string | undefined
+  readonly share?: Share | undefined
 }
 
 /** What a store can do, as data: nothing here is found out by a surprise at run time. */

@@ -1,17 +1,10 @@
 import { refuseUnknown } from '../check.ts'
-import type { Runtime } from '../runtime.ts'
 import { type Address, addressOf } from './address.ts'
+import type { CallOptions } from './call-options.ts'
 import { ifMissing, notInstalled } from './clients.ts'
 import type { Store } from './store.ts'
 
-export interface OpenStoreOptions {
-  /** For one request, in milliseconds. Default: 1000. */
-  readonly requestTimeoutMs?: number | undefined
-  /** For a whole command, retries included, in milliseconds. Default: 3000, or `requestTimeoutMs` if that is more. */
-  readonly totalTimeoutMs?: number | undefined
-  /** Clock, randomness and timers. Default: the system's. */
-  readonly runtime?: Runtime | undefined
-}
+export type OpenStoreOptions = CallOptions
 
 /** A store with the connections that it has made. */
 export interface OpenedStore extends Store, AsyncDisposable {
@@ -21,7 +14,7 @@ export interface OpenedStore extends Store, AsyncDisposable {
 
 /**
  * The store that a URL names, so that one environment variable decides between laptop and production: `memory:`, `sqlite:./alonce.db`,
- * `postgres://…`, `redis://…`, `dynamodb://table?region=…`, or `quorum:` with several of them.
+ * `postgres://…`, `redis://…`, `dynamodb://table?region=…`, `raft://host:7420`, or `quorum:` with several databases.
  *
  * @example
  * const store = await openStore(process.env.ALONCE_URL)
@@ -54,6 +47,11 @@ async function opened(address: Address, options: OpenStoreOptions): Promise<Open
     const { tableName, namespace, region, endpoint } = address
     const clientConfig = { ...(region !== undefined && { region }), ...(endpoint !== undefined && { endpoint }) }
     return { store: dynamodbStore({ ...options, tableName, namespace, clientConfig }), close: nothingToClose }
+  }
+  if (address.kind === 'raft') {
+    const { raftStore } = await import('./raft/store.ts')
+    const store = raftStore({ ...options, servers: address.servers, secret: address.secret })
+    return { store, close: store.close.bind(store) }
   }
   const { openDatabase } = await import('./databases.ts')
   return openDatabase(address, options)

@@ -13,6 +13,7 @@ import { acquireLock, withIdempotency } from '../../lib/index.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { startRedis } from '../../scripts/servers.ts'
+import { embedded } from '../server/running.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
 import { until } from './command-line.ts'
 
@@ -48,6 +49,7 @@ const STORES = {
   sqlite: { missing: undefined, url: () => `sqlite:${join(folder, `${name()}.db`)}` },
   postgres: { missing: serverMissing('postgres'), url: () => `${serverUrl('postgres')}?table=${name()}` },
   redis: { missing: serverMissing('redis'), url: () => `${serverUrl('redis')}?prefix=${name()}:` },
+  raft: { missing: undefined, url: async () => `raft://${(await embedded()).address}` },
   quorum: {
     missing: serverMissing('postgres') ?? serverMissing('redis'),
     url: () => `quorum: ${STORES.sqlite.url()} ${STORES.postgres.url()} ${STORES.redis.url()}`,
@@ -57,7 +59,7 @@ const STORES = {
 describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) => {
   /** The command line with `ALONCE_URL`, and the same store as an application has it. */
   async function opened() {
-    const ALONCE_URL = url()
+    const ALONCE_URL = await url()
     const run = (...args: readonly string[]): Promise<Printed> => type({ ALONCE_URL }, ...args)
     expect(await run('table', 'create')).toMatchObject({ status: 0 })
     const store = await openStore(ALONCE_URL, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
@@ -100,10 +102,13 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     expect(await withIdempotency(operation, async () => 'again')).toBe('ch_1')
     expect(await run('forget', 'charge', 'pay-1', ...decided)).toMatchObject({ status: 0 })
     expect(await withIdempotency(operation, async () => 'again')).toBe('again')
-    expect(await run('purge')).toMatchObject(kind === 'redis' ? { status: 4 } : { status: 0, out: 'Deleted 0 old records.\n' })
+    expect(await run('purge')).toMatchObject(
+      kind === 'redis' || kind === 'raft' ? { status: 4 } : { status: 0, out: 'Deleted 0 old records.\n' },
+    )
   })
 
-  test.skipIf(missing)('fences raise takes held locks away, and the next fences are higher', async () => {
+  // On a server of our own, alonce restore raises them.
+  test.skipIf(missing ?? kind === 'raft')('fences raise takes held locks away, and the next fences are higher', async () => {
     const { run, store } = await opened()
     const lock = await acquireLock({ store, key: 'nightly' })
     const { records, fence } = JSON.parse((await run('fences', 'raise', '--yes', '--json')).out) as Record<string, number>

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { alonce } from '../../lib/cli/program.ts'
+import { alonce as typed } from '../server/running.ts'
 import { dynamodbMissing, localConfig, testTable } from '../support/dynamodb-table.ts'
 
 /** The commands in the pages' shell blocks are ones that there are, with options that there are. */
@@ -25,10 +26,17 @@ async function argumentsOf(line: string): Promise<readonly string[]> {
   return stdout.split('\0').slice(0, -1)
 }
 
+const FOR_SERVERS = /^(npx )?alonce (serve|status|backup|restore|members|recover)\b/
+
+// They would take this machine's port 7420, so a wrong secret stops them once they are parsed. `test/server/` runs them.
+test.each([...new Set(lines.filter((line) => FOR_SERVERS.test(line)))])('%s', async (line) => {
+  expect((await typed(await argumentsOf(line), { ALONCE_SECRET: 'short' })).err).toContain('ALONCE_SECRET must have')
+})
+
 describe.skipIf(dynamodbMissing)('alonce', () => {
   afterAll(() => vi.unstubAllEnvs())
 
-  test.each([...new Set(lines.filter((line) => /^(npx )?alonce /.test(line)))])('%s', async (line) => {
+  test.each([...new Set(lines.filter((line) => /^(npx )?alonce /.test(line) && !FOR_SERVERS.test(line)))])('%s', async (line) => {
     const { tableName } = await testTable()
     const settings = {
       AWS_ENDPOINT_URL_DYNAMODB: String(localConfig().endpoint),

@@ -8,6 +8,7 @@ import type { HttpIdempotencyOptions } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { powertoolsEvents } from 'alonce/powertools'
 import type { QuorumStoreOptions } from 'alonce/quorum'
+import type { RaftStoreOptions } from 'alonce/raft'
 import type { RedisStoreOptions } from 'alonce/redis'
 import type { SqliteStoreOptions } from 'alonce/sqlite'
 import { describe, expect, test, vi } from 'vitest'
@@ -133,11 +134,13 @@ test('docs/reference/stores.md has every option of the quorum', () => {
   expectDocumented(rowsOf('stores.md', 'Quorum'), names, { requestTimeoutMs: 1000, totalTimeoutMs: 5000 })
 })
 
-test('docs/reference/stores.md has every option of the SQLite and the Redis store, with its default', () => {
+test('docs/reference/stores.md has every option of the SQLite, the Redis and the Raft store, with its default', () => {
   const shared = { requestTimeoutMs: true, totalTimeoutMs: true, runtime: true } as const
   const defaults = { requestTimeoutMs: 1000, totalTimeoutMs: 3000 }
   const sqlite: Names<SqliteStoreOptions> = { path: true, database: true, ...shared }
   expectDocumented(rowsOf('stores.md', 'SQLite'), sqlite, defaults)
+  const raft: Names<RaftStoreOptions> = { servers: true, secret: true, ...shared }
+  expectDocumented(rowsOf('stores.md', 'Raft'), raft, defaults)
   const redis: Names<RedisStoreOptions> = { client: true, prefix: true, ...shared }
   expectDocumented(rowsOf('stores.md', 'Redis'), redis, { ...defaults, prefix: 'alonce:' })
 })

@@ -380,7 +380,7 @@ const bugs = {
     },
     {
       name: 'the end of the invocation is not told',
-      find: "if (this.#held.limit.workLeftMs(now) <= 0) return 'deadline'",
+      find: "if (this.#held.limit.workLeftMs(now) <= (isTrusted ? 0 : marginMs(this.#held.leaseMs))) return 'deadline'",
       replace: '',
     },
     {

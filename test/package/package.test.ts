@@ -1,11 +1,12 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { type BuildOptions, build } from 'esbuild'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { Running } from '../cli/command-line.ts'
 
 /** The package as a user gets it: built, packed, unpacked in an empty project. */
 const root = join(import.meta.dirname, '../..')
@@ -58,6 +59,7 @@ describe('the published package', () => {
       'CHANGELOG.md',
       'LICENSE',
       'README.md',
+      'deploy',
       'dist',
       'docs',
       'functions',
@@ -115,6 +117,24 @@ describe('the published package', () => {
     // Refused by what is loaded after the SDK: a table's name has three characters or more.
     await expect(run(process.execPath, [file, 'ls', '--table', 'x'], folder)).rejects.toThrow('--table must be the name')
     expect(readFileSync(join(dirname(file), 'commander.LICENSE'), 'utf8')).toContain('MIT')
+  })
+
+  test('alonce serve runs from the packed files; the README’s first code runs on it, and after kill -9 on the same folder, embedded', async () => {
+    const [, example = ''] = /^```ts run\n(.*?)^```/ms.exec(readFileSync(join(installed, 'README.md'), 'utf8')) ?? []
+    const charge = (store: string): Promise<string> => {
+      writeFileSync(join(folder, 'charge.mts'), example.replace(/^const store = .*/m, store))
+      return run(process.execPath, ['charge.mts'], folder)
+    }
+    const args = ['serve', '--data', join(folder, 'alonce-data'), '--listen', '127.0.0.1:0']
+    const server = new Running(join(installed, 'dist/lib/cli/alonce.js'), args, {})
+    onTestFinished(() => server.signal('SIGKILL'))
+    const [, url] = await server.prints(/(raft:\S+)\n/)
+    const receipts = await charge(`const store = await openStore('${url}', { requestTimeoutMs: 60_000 })`)
+    expect(receipts).toMatch(/^(.*1250 cents.*\n)\1$/)
+    server.signal('SIGKILL')
+    await server.ended()
+    const embedded = `await using node = await (await import('alonce/raft')).startRaftNode({ listen: '127.0.0.1:0' })`
+    expect(await charge(`${embedded}; const { store } = node`)).toBe(receipts)
   })
 
   test('a protected handler can be tested under Jest', async () => {

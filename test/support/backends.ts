@@ -7,6 +7,7 @@ import { dynamodb } from './dynamodb-backend.ts'
 import { dynamodbMissing } from './dynamodb-table.ts'
 import { postgresBackends } from './postgres-backend.ts'
 import { memoryQuorum } from './quorum-backend.ts'
+import { raft } from './raft-backend.ts'
 import { redisBackends } from './redis-backend.ts'
 import { memoryRows, sqlite } from './rows-backend.ts'
 import type { SimulatedClient, World } from './world.ts'
@@ -57,12 +58,13 @@ export const everyBackend: readonly Backend[] = [
   sqlite,
   ...postgresBackends,
   memoryQuorum,
+  raft,
   ...redisBackends,
   ...(dynamodbMissing === undefined ? [dynamodb] : []),
 ]
 
 /** One more would find nothing new in most runs: these differ from others only in how they read and write a row, which has its own tests. */
-const TYPICAL = ['memory', 'sqlite', 'postgres', 'postgres as PGlite', 'dynamodb']
+const TYPICAL = ['memory', 'sqlite', 'postgres', 'postgres as PGlite', 'raft', 'dynamodb']
 
 /** The stores that scenarios run on. `npm run test:stores` takes every one. */
 export const backends: readonly Backend[] =

@@ -6,6 +6,7 @@ import type { ListedRows, Row, Rows, Seen } from '../../stores/rows/rows.ts'
 import type { Store } from '../../stores/store.ts'
 import type { Backend, Finding, ListEntry, ListPage, ListQuery, RaisedFences } from '../backend.ts'
 import { UsageError } from '../host.ts'
+import { positionOf, startOf } from '../position.ts'
 import { whyUnanswered } from '../unanswered.ts'
 
 /** A database with rows, as the command line has opened it. */
@@ -84,7 +85,7 @@ async function* pagesOf(rows: Rows, clock: LastTime, query: Omit<ListQuery, 'com
 
 /** Between pages, a list continues where the database says. Within a page, it continues behind a key. */
 async function* list(rows: Rows, clock: LastTime, query: ListQuery): AsyncGenerator<ListPage> {
-  let { from, after } = query.from === undefined ? { from: undefined, after: undefined } : startOf(query.from)
+  let { from, after } = startOf(query.from)
   for await (const page of pagesOf(rows, clock, { ...query, from })) {
     const shown = page.rows.findIndex(({ key }) => key === after) + 1
     const entries = page.rows.slice(shown).map((row): ListEntry => {
@@ -103,18 +104,6 @@ function readable(row: Row, key: RecordKey): ListEntry['record'] {
   } catch (error) {
     if (isAlonceError(error)) return error.code
     throw error
-  }
-}
-
-const positionOf = (from: string | undefined, after?: string): string =>
-  Buffer.from(JSON.stringify([from ?? null, after])).toString('base64url')
-
-function startOf(position: string): { readonly from: string | undefined; readonly after: string | undefined } {
-  try {
-    const [from, after] = JSON.parse(Buffer.from(position, 'base64url').toString()) as (string | null)[]
-    return { from: from ?? undefined, after: after ?? undefined }
-  } catch {
-    throw new UsageError('--from must be a position that "alonce ls" printed for the same store.')
   }
 }
 

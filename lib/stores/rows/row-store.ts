@@ -1,10 +1,10 @@
-import { wholeNumber } from '../../check.ts'
 import { isAlonceError } from '../../errors.ts'
 import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import type { ClockReading, Interval } from '../../records/time.ts'
 import { transition } from '../../records/transition.ts'
-import { backOffMs, type Runtime, systemRuntime } from '../../runtime.ts'
+import { backOffMs, type Runtime } from '../../runtime.ts'
+import { type CallOptions, callSettings } from '../call-options.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
 import { type Connection, RowsCall } from './call.ts'
@@ -13,14 +13,7 @@ import type { Rows } from './rows.ts'
 import { Turns } from './turns.ts'
 import { extendedForGood, RecordsWithin } from './within.ts'
 
-export interface RowStoreOptions {
-  /** For one request, in milliseconds. Default: 1000. */
-  readonly requestTimeoutMs?: number | undefined
-  /** For a whole command, retries included, in milliseconds. Default: 3000, or `requestTimeoutMs` if that is more. */
-  readonly totalTimeoutMs?: number | undefined
-  /** Clock, randomness and timers. Default: the system's. */
-  readonly runtime?: Runtime | undefined
-}
+export type RowStoreOptions = CallOptions
 
 /**
  * A store on any database that has rows: it applies the rules to the row that it knows, and writes if nobody else has meanwhile.
@@ -62,16 +55,16 @@ class RowStore implements Store {
   /** The records as this process saw them last: its next command most likely finds them so. Without results, which are large. */
   readonly #seen = new Map<RecordKey, AlonceRecord>()
 
-  constructor(rows: Rows, { requestTimeoutMs, totalTimeoutMs, runtime = systemRuntime }: RowStoreOptions) {
-    const requestMs = wholeNumber('requestTimeoutMs', requestTimeoutMs ?? 1000, [10, 60_000])
-    const totalMs = wholeNumber('totalTimeoutMs', totalTimeoutMs ?? Math.max(3000, requestMs), [requestMs, 300_000])
+  constructor(rows: Rows, options: RowStoreOptions) {
+    const settings = callSettings(options)
+    const { runtime } = settings
     // Base64 makes four characters of three bytes.
     const maxResultBytes = Math.floor(((rows.maxBodyBytes ?? Number.POSITIVE_INFINITY) - MAX_HEAD_BYTES) * 0.75)
     const clock = new ServerClock(runtime.clock, 1)
     this.name = rows.name
     this.capabilities = { minLeaseMs: 100, maxResultBytes: Math.min(MAX_RESULT_BYTES, maxResultBytes) }
     this.runtime = runtime
-    this.#connection = { rows, clock, runtime, requestTimeoutMs: requestMs, totalTimeoutMs: totalMs }
+    this.#connection = { rows, clock, ...settings }
     this.#turns = new Turns(runtime.timer)
     if (rows.within) {
       const within = rows.within.bind(rows)

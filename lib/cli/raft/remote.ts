@@ -1,0 +1,78 @@
+import { open, rename, rm } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { AlonceError } from '../../errors.ts'
+import { systemRuntime } from '../../runtime.ts'
+import { checkBackup } from '../../server/backup.ts'
+import { type Endpoint, endpointOf } from '../../stores/raft/endpoint.ts'
+import { CLEAR_LINE, columns, durationText } from '../format.ts'
+import { STATUS, UsageError } from '../host.ts'
+import type { Session } from '../session.ts'
+import { fetched, megabytes, statusAt } from './requests.ts'
+
+function serverOf(session: Session): Endpoint {
+  const { servers, secret } = session.serverAddress()
+  return endpointOf(servers, secret)
+}
+
+/** `alonce status`: ends with 1 unless the server grants locks. */
+export async function status(session: Session): Promise<number> {
+  const found = await statusAt(serverOf(session))
+  const { problem, behindMs, versions } = found
+  const facts = {
+    status: problem === undefined ? found.status : `${found.status}: ${problem}`,
+    cluster: found.clusterId,
+    member: `${found.name}, ${found.role} in term ${found.term}`,
+    log: `applied up to ${found.appliedIndex}, ${found.lag} to go`,
+    records: `${found.records}, ${megabytes(found.recordBytes)}`,
+    disk: `${megabytes(found.freeBytes)} free in ${found.data}`,
+    clock:
+      behindMs === undefined
+        ? 'unknown'
+        : `${durationText(behindMs)} ${behindMs < 0 ? 'ahead of' : 'behind'} the machine's, which does no harm`,
+    versions: `protocol ${versions.protocol}, rules ${versions.rules}, Node ${versions.node}`,
+  }
+  const rows = Object.entries(facts).map(([name, text]) => [{ text: name, color: 'dim' as const }, { text }])
+  session.print(found, columns(rows, session.terminal))
+  return problem === undefined ? STATUS.done : STATUS.failed
+}
+
+/** `alonce backup`: an older file of this name is replaced only by a whole backup that is on the disk. */
+export async function backup(session: Session, file: string): Promise<number> {
+  const response = await fetched(serverOf(session), '/v1/backup')
+  const partial = `${file}.${systemRuntime.random.id().slice(0, 6)}.partial`
+  try {
+    const bytes = await save(response, partial, session)
+    const head = await checkBackup(partial)
+    await rename(partial, file)
+    await using folder = await open(dirname(file))
+    await folder.sync()
+    session.print({ file, bytes, ...head }, `Saved and checked ${file}: ${head.records} records, ${megabytes(bytes)}.\n`)
+    return STATUS.done
+  } catch (error) {
+    response.destroy()
+    await rm(partial, { force: true }).catch(() => undefined)
+    throw fileError(file, error)
+  }
+}
+
+async function save(response: AsyncIterable<Buffer>, path: string, { host: { err } }: Session): Promise<number> {
+  await using file = await open(path, 'wx', 0o600)
+  let bytes = 0
+  for await (const chunk of response) {
+    await file.appendFile(chunk)
+    bytes += chunk.length
+    if (err.isTTY) err.write(`${CLEAR_LINE}received ${megabytes(bytes)} `)
+  }
+  if (err.isTTY) err.write(CLEAR_LINE)
+  await file.sync()
+  return bytes
+}
+
+export function fileError(file: string, cause: unknown): unknown {
+  const { code, syscall } = cause as NodeJS.ErrnoException
+  if (code === 'ECONNRESET')
+    return new AlonceError('STORE_UNAVAILABLE', `The backup broke off, and ${file} is as it was. Try again.`, { cause })
+  return syscall === undefined
+    ? cause
+    : new UsageError(`Can't ${syscall} ${file} (${code}). Check its folder, its permissions and the room.`)
+}

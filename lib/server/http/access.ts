@@ -1,0 +1,27 @@
+import { timingSafeEqual } from 'node:crypto'
+import type { IncomingMessage } from 'node:http'
+import { sha256 } from '../../runtime.ts'
+import { isLoopback, type ServerSettings } from '../options.ts'
+import { Problem } from './problem.ts'
+
+export type Audience = 'anybody' | 'clients' | 'operators'
+
+/** @throws Problem unless the request comes from one of `audience` */
+export function admit({ headers }: IncomingMessage, audience: Audience, settings: ServerSettings): void {
+  const { secret, clientSecret = '', insecure } = settings
+  if (secret === undefined) {
+    // Any web page can make its visitor's browser post to loopback, or point a name of its own there.
+    const host = (headers.host ?? 'localhost')
+      .replace(/:\d+$/, '')
+      .replace(/^\[(.*)\]$/, '$1')
+      .toLowerCase()
+    if (headers.origin !== undefined || !(insecure || isLoopback(host))) throw new Problem('forbidden')
+    return
+  }
+  if (audience === 'anybody') return
+  const [, given] = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '') ?? []
+  const accepted = audience === 'clients' ? [secret, clientSecret] : [secret]
+  if (given === undefined || !accepted.some((known) => isSame(known, given))) throw new Problem('unauthorized')
+}
+
+const isSame = (a: string, b: string): boolean => timingSafeEqual(Buffer.from(sha256(a)), Buffer.from(sha256(b)))

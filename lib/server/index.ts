@@ -1,0 +1,68 @@
+import { once } from 'node:events'
+import { Worker } from 'node:worker_threads'
+import { AlonceError, configInvalid } from '../errors.ts'
+import { type RaftStore, raftStore } from '../stores/raft/store.ts'
+import { type RaftNodeOptions, type ServerEvent, type ServerSettings, serverSettings } from './options.ts'
+import type { RunningServer } from './server.ts'
+import type { WorkerMessage } from './worker.ts'
+
+export { type RaftStore, type RaftStoreOptions, raftStore } from '../stores/raft/store.ts'
+export type { RaftNodeOptions, ServerEvent } from './options.ts'
+
+export interface EmbeddedNode extends AsyncDisposable {
+  /** Where this machine reaches it: `127.0.0.1:7420`. */
+  readonly address: string
+  readonly store: RaftStore
+  /** Answers what is under way, and frees port and folder. Until then the member keeps the process alive. */
+  stop(): Promise<void>
+}
+
+/**
+ * Starts a server inside this process: the same as `alonce serve`. It resolves when the server answers.
+ *
+ * @example
+ * const node = await startRaftNode({ data: './alonce-data' })
+ * process.once('SIGTERM', () => node.stop())
+ *
+ * @throws AlonceError `CONFIG_INVALID`; `STORE_UNAVAILABLE` if folder or port are in use, or the disk fails; `STORE_SCHEMA` if the files
+ * can't be used
+ */
+export async function startRaftNode(options: RaftNodeOptions = {}): Promise<EmbeddedNode> {
+  const settings = serverSettings(options)
+  const { onEvent = warn, worker = true } = options
+  // I37: whatever the listener does, the member goes on.
+  const report = (event: ServerEvent): void => void (async () => onEvent(event))().catch(() => warn(event))
+  const start = worker ? startWorker : (await import('./server.ts')).startServer
+  const { address, stop } = await start(settings, report)
+  return { address, store: raftStore({ servers: [address], secret: settings.clientSecret }), stop, [Symbol.asyncDispose]: stop }
+}
+
+const warn = ({ message }: ServerEvent): void => process.emitWarning(message, { type: 'AlonceWarning', code: 'ALONCE_SERVER' })
+
+async function startWorker(
+  settings: ServerSettings,
+  report: (event: ServerEvent) => void,
+): Promise<Pick<RunningServer, 'address' | 'stop'>> {
+  const { url = '' } = import.meta
+  if (!/\/lib\/server\/index\.[jt]s$/.test(url))
+    throw configInvalid('worker', 'needs a file that a bundle lacks. Leave alonce out of the bundle, or set it to false.')
+  // Without the application's flags and preloaded modules.
+  const worker = new Worker(new URL(`./worker${url.slice(-3)}`, url), { workerData: settings, execArgv: [], env: {} })
+  const exited = once(worker, 'exit').then(
+    () => undefined,
+    (error: Error) => report({ event: 'failed', message: `The server's thread has ended: ${error.message}` }),
+  )
+  const address = await new Promise<string>((resolve, reject) => {
+    worker.on('error', reject)
+    worker.on('message', (message: WorkerMessage) => {
+      if ('event' in message) report(message)
+      else if ('address' in message) resolve(message.address)
+      else reject(new AlonceError(message.code, message.message, { option: message.option }))
+    })
+  })
+  const stop = (): Promise<void> => {
+    worker.postMessage('stop')
+    return exited
+  }
+  return { address, stop }
+}

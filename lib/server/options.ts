@@ -1,0 +1,66 @@
+import { isIPv4 } from 'node:net'
+import { resolve } from 'node:path'
+import { callable, flag, refuseUnknown } from '../check.ts'
+import { configInvalid } from '../errors.ts'
+import { type HostAndPort, hostAndPort, secretOption } from '../stores/raft/endpoint.ts'
+
+export interface RaftNodeOptions {
+  /** The folder of the records, on a local disk. It is made if it is missing. Default: `./alonce-data`. */
+  readonly data?: string | undefined
+  /** Who this member is, for good. Default: the name in the folder; at the first start, the host's. */
+  readonly name?: string | undefined
+  /** One port for the library, HTTP and metrics. Port 0 takes a free one. Default: `127.0.0.1:7420`. */
+  readonly listen?: string | undefined
+  /** What every request must bring: 16 to 256 characters. Needed beyond loopback. Default: none. */
+  readonly secret?: string | undefined
+  /** A second secret, for applications. It allows everything but backups. Default: `secret`. */
+  readonly clientSecret?: string | undefined
+  /** Listen beyond loopback without a secret. Default: `false`. */
+  readonly insecure?: boolean | undefined
+  /** Run in a worker thread, so that a busy application does not stop the member. Default: `true`. */
+  readonly worker?: boolean | undefined
+  /** Hears what an operator should know. Default: a warning of the process for each. */
+  readonly onEvent?: ((event: ServerEvent) => unknown) | undefined
+}
+
+export interface ServerEvent {
+  /** `error`: one request has failed. `failed`: the member has stopped for good. */
+  readonly event: 'paused' | 'disk-full' | 'disk-free' | 'recovering' | 'error' | 'failed'
+  /** A sentence that says what to do. */
+  readonly message: string
+}
+
+/** Plain data: it crosses into the worker thread. */
+export interface ServerSettings {
+  readonly data: string
+  readonly name: string | undefined
+  readonly listen: HostAndPort
+  readonly secret: string | undefined
+  readonly clientSecret: string | undefined
+  readonly insecure: boolean
+}
+
+export const isLoopback = (host: string): boolean =>
+  host === 'localhost' || host === '::1' || (isIPv4(host) && host.startsWith('127.'))
+
+/** @throws AlonceError `CONFIG_INVALID` */
+export function serverSettings(options: RaftNodeOptions): ServerSettings {
+  refuseUnknown(options, 'startRaftNode', ['data', 'name', 'listen', 'secret', 'clientSecret', 'insecure', 'worker', 'onEvent'])
+  const { data = './alonce-data', name } = options
+  if (typeof data !== 'string' || data.trim() === '') throw configInvalid('data', 'must name a folder.')
+  if (name !== undefined && !(typeof name === 'string' && /^[\w.-]{1,64}$/.test(name)))
+    throw configInvalid('name', 'must have 1 to 64 letters, digits, dots, dashes or underscores.')
+  flag('worker', options.worker)
+  callable('onEvent', options.onEvent)
+  const listen = hostAndPort('listen', options.listen ?? '127.0.0.1')
+  const secret = secretOption('secret', options.secret)
+  const clientSecret = secretOption('clientSecret', options.clientSecret) ?? secret
+  const insecure = flag('insecure', options.insecure)
+  if (secret === undefined && clientSecret !== undefined) throw configInvalid('clientSecret', 'needs "secret" beside it.')
+  if (secret === undefined && !insecure && !isLoopback(listen.host))
+    throw configInvalid(
+      'listen',
+      'lets other machines in, so set "secret". If all of them may read and change every record, set "insecure".',
+    )
+  return { data: resolve(data), name, listen, secret, clientSecret, insecure }
+}

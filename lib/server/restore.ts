@@ -1,0 +1,36 @@
+import { AlonceError } from '../errors.ts'
+import type { LogIndex } from '../raft/core/entry.ts'
+import { FIRST_VERSION } from '../raft/node/versions.ts'
+import { systemClock } from '../runtime.ts'
+import { addressText } from '../stores/raft/endpoint.ts'
+import { checkBackup, stateIn } from './backup.ts'
+import { openFolder } from './member.ts'
+import type { ServerSettings } from './options.ts'
+import { RecordMachine } from './state/machine.ts'
+
+export interface Restored {
+  readonly clusterId: string
+  readonly records: number
+  /** For how long after its start the server grants nothing. */
+  readonly quietMs: number
+}
+
+/** More than the lost cluster can have written since its backup. */
+const LEAP = 2 ** 32
+
+/** Founds a new cluster in an empty folder, with the records of a backup. @throws AlonceError */
+export async function restoreBackup(path: string, { data, name, listen }: ServerSettings): Promise<Restored> {
+  const { index, timeMs, version } = await checkBackup(path)
+  if (version > FIRST_VERSION)
+    throw new AlonceError('STORE_SCHEMA', `${path} was written by a newer release. Restore it with that one.`)
+  const machine = new RecordMachine()
+  await machine.restore(stateIn(path))
+  const wallMs = systemClock.wall()
+  // Not before the lost cluster's last time: its holders measure their leases by whatever time they are told.
+  const startMs = Math.max(timeMs, wallMs)
+  machine.recover({ timeMs: startMs, wallMs })
+  const founding = { timeMs: startMs, index: (index + LEAP) as LogIndex, pieces: machine.snapshot() }
+  const { node, close } = await openFolder(data, { name, address: addressText(listen), machine, founding })
+  await close()
+  return { clusterId: node.group.clusterId, records: machine.size, quietMs: machine.grantsFromMs - startMs }
+}

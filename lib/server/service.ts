@@ -1,0 +1,102 @@
+import type { RaftNode } from '../raft/node/node.ts'
+import type { RecordKey } from '../records/record.ts'
+import { exactly } from '../records/time.ts'
+import type { Timer } from '../runtime.ts'
+import { decodeRecord } from '../stores/raft/codec.ts'
+import {
+  type Answer,
+  jsonBody,
+  type ListRequest,
+  NO_BODY,
+  type Outcome,
+  type RequestKind,
+  textOf,
+  type Wait,
+} from '../stores/raft/protocol.ts'
+import { RecordMachine } from './state/machine.ts'
+import { Waiters } from './waiters.ts'
+
+export interface Member {
+  readonly node: RaftNode
+  readonly machine: RecordMachine
+  readonly waiters: Waiters
+}
+
+/** The records, and those who wait for them. */
+export function newState(timer: Timer): Omit<Member, 'node'> {
+  const machine: RecordMachine = new RecordMachine({ changed: (key) => waiters.changed(key) })
+  const waiters = new Waiters(timer, (key) => {
+    const bytes = machine.get(key)
+    return bytes && decodeRecord(bytes)
+  })
+  return { machine, waiters }
+}
+
+type Done = (answer: Answer) => void
+type Submitted = Parameters<Parameters<RaftNode['submit']>[1]>[0]
+
+/** Only a command carries values. */
+const MAX_QUERY_BYTES = 8192
+
+/** Answers one request of the protocol, however it has arrived. Its body may be anything. */
+export function serve(
+  member: Member,
+  { kind, body }: { readonly kind: RequestKind; readonly body: Uint8Array },
+  done: Done,
+): void {
+  if (kind === 'execute') member.node.submit(body, (submitted) => done(answerTo(submitted)))
+  else if (body.length > MAX_QUERY_BYTES) done(bare('too-large'))
+  else if (kind === 'read') read(member, () => member.machine.get(textOf(body) as RecordKey) ?? NO_BODY, done)
+  else if (kind === 'list') list(member, parsed(body), done)
+  else wait(member, parsed(body), done)
+}
+
+export const bare = (outcome: Outcome): Answer => ({ outcome, body: NO_BODY })
+
+function answerTo(submitted: Submitted): Answer {
+  switch (submitted.outcome) {
+    case 'executed':
+      return { outcome: 'done', time: exactly(submitted.timeMs), body: submitted.reply }
+    case 'failed':
+      return bare('unreadable')
+    case 'unknown':
+      return bare('unknown')
+    case 'not-executed':
+      if (submitted.reason === 'superseded') return bare('not-leader')
+      return bare(submitted.reason === 'timed-out' ? 'overloaded' : submitted.reason)
+  }
+}
+
+function read({ node }: Member, look: () => Uint8Array, done: Done): void {
+  node.read((read) => {
+    if (read.outcome !== 'ready') done(answerTo(read))
+    else done(read.time ? { outcome: 'done', time: read.time, body: look() } : bare('not-leader'))
+  })
+}
+
+function list(member: Member, { prefix, cursor = -1 }: Partial<ListRequest>, done: Done): void {
+  const page = (from: string): Uint8Array => {
+    const { records, next } = member.machine.list(from, cursor)
+    return jsonBody({ records: records.map(([key, bytes]) => [key, Buffer.from(bytes).toString('base64')]), next })
+  }
+  if (typeof prefix === 'string' && isCount(cursor)) read(member, () => page(prefix), done)
+  else done(bare('unreadable'))
+}
+
+function wait({ waiters }: Member, { key, ms, owner = '', share }: Partial<Wait>, done: Done): void {
+  const { weight = 1, limit = weight } = share ?? {}
+  const fits = !share || (isCount(share.weight) && isCount(limit) && weight <= limit)
+  if (typeof key === 'string' && typeof ms === 'number' && typeof owner === 'string' && fits)
+    waiters.add({ key, ms, owner, share }, (isFree) => done(bare(isFree ? 'done' : 'unknown')))
+  else done(bare('unreadable'))
+}
+
+const isCount = (value: number): boolean => Number.isSafeInteger(value) && value >= 0
+
+function parsed(body: Uint8Array): object {
+  try {
+    return JSON.parse(textOf(body)) ?? {}
+  } catch {
+    return {}
+  }
+}

@@ -1,0 +1,92 @@
+import { AlonceError, isAlonceError } from '../../errors.ts'
+import type { SendOptions } from '../../records/command.ts'
+import { backOffMs } from '../../runtime.ts'
+import { Call } from '../call.ts'
+import type { CallSettings } from '../call-options.ts'
+import type { ServerClock } from '../server-clock.ts'
+import type { Answer, Link, RequestKind, Unanswered } from './protocol.ts'
+import { type Failure, failureError } from './refusals.ts'
+
+export interface Server extends CallSettings {
+  readonly link: Link
+  readonly clock: ServerClock
+}
+
+/** Short, so that a call finds a server that has restarted. */
+const FAILURE_MS = [25, 400] as const
+/** A timer that comes later than this was held up by the process itself. The answer may be there already. */
+const HELD_UP_MS = 100
+
+/** One call of a store's method: its requests, and the pauses between them. */
+export class ServerCall extends Call {
+  readonly #server: Server
+  readonly #maxTries: number
+  #failures = 0
+
+  constructor(server: Server, options: SendOptions, maxTries: number = Number.POSITIVE_INFINITY) {
+    super(server.runtime, server.totalTimeoutMs, options)
+    this.#server = server
+    this.#maxTries = maxTries
+  }
+
+  /** Asks what changes nothing, until it is answered. @throws AlonceError */
+  async query(kind: RequestKind, body: Uint8Array): Promise<Uint8Array> {
+    for (;;) {
+      const answer = await this.ask(kind, body, this.#server.requestTimeoutMs)
+      if (answer.outcome === 'done') return answer.body
+      await this.pauseAfter(answer as Failure)
+    }
+  }
+
+  /** Sends one request and learns the time from its answer. A connection that says nothing for `silenceMs` is ended. */
+  ask(kind: RequestKind, body: Uint8Array, silenceMs: number): Promise<Answer | Unanswered> {
+    const { link, clock } = this.#server
+    const sent = this.at
+    this.onRequest()
+    return new Promise((resolve) => {
+      const giveUp = link.send(kind, body, (answer) => {
+        stopWatching()
+        if (answer.outcome !== 'unanswered' && answer.time) {
+          const { earliest, latest } = answer.time
+          clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: this.onAnswer() })
+        }
+        resolve(answer)
+      })
+      const stopWatching = this.#watch(silenceMs, (isSilent) => {
+        const cause = Object.assign(new Error('The answer took too long'), { code: 'ETIMEDOUT' })
+        resolve({ outcome: 'unanswered', cause, wasSent: giveUp() })
+        if (isSilent) link.reset(cause)
+      })
+    })
+  }
+
+  /** A connection loses no single request. So while anything arrives, to wait is better than to send again. */
+  #watch(silenceMs: number, onTimeout: (isSilent: boolean) => void): () => void {
+    const { link } = this.#server
+    let cancel: () => void
+    const wait = (heard: number, isExcused: boolean): void => {
+      const ms = Math.max(1, Math.min(silenceMs, this.remainingMs))
+      const dueMs = this.at.monotonic + ms
+      cancel = this.runtime.timer.after(ms, () => {
+        this.excuseDelay(dueMs)
+        if (!isExcused && this.at.monotonic - dueMs > HELD_UP_MS) wait(link.heard, true)
+        else if (link.heard !== heard && this.remainingMs > 0) wait(link.heard, false)
+        else onTimeout(link.heard === heard)
+      })
+    }
+    wait(link.heard, false)
+    return () => cancel()
+  }
+
+  /** Waits before another try. @throws AlonceError if none can help, or the time does not last until then */
+  async pauseAfter(failure: Failure): Promise<void> {
+    const { cause, retryAfterMs = 0 } = failure
+    const maybeApplied = this.resent
+    if (isAlonceError(cause)) throw new AlonceError(cause.code, cause.message, { maybeApplied })
+    const error = failureError(this.#server.link.name, failure, maybeApplied)
+    const ms = Math.max(retryAfterMs, backOffMs(this.runtime.random, this.#failures++, FAILURE_MS))
+    this.readClock()
+    if (error.code !== 'STORE_UNAVAILABLE' || ms >= this.remainingMs || this.#failures >= this.#maxTries) throw error
+    await this.wait(ms)
+  }
+}

@@ -1,0 +1,88 @@
+import type { Share } from '../../records/command.ts'
+import type { RecordKey } from '../../records/record.ts'
+import type { Interval } from '../../records/time.ts'
+
+/**
+ * What the library and a server say to each other. A connection begins as an HTTP request that asks for an upgrade to `PROTOCOL`, so one
+ * port and one check of the secret serve everybody. After that, frames go both ways (`frames.ts`), and answers come in any order.
+ */
+export const PROTOCOL = 'alonce/1'
+export const CONNECT_PATH = '/v1/connect'
+/** In the server's answer to the upgrade. */
+export const CLUSTER_HEADER = 'alonce-cluster'
+export const MIN_LEASE_MS = 100
+export const MAX_RESULT_BYTES: number = 6 * 1024 * 1024
+
+/**
+ * Their order is part of the protocol.
+ *
+ * | | the request's body | the answer's |
+ * |---|---|---|
+ * | `execute` | `encodeRequest` | `encodeReply` |
+ * | `read` | a key; none to learn the time | `encodeRecord`; none if there is no record |
+ * | `wait` | a `Wait` as JSON | none |
+ * | `list` | a `ListRequest` as JSON | a `Listed` as JSON |
+ */
+export const REQUEST_KINDS = ['execute', 'read', 'wait', 'list'] as const
+export type RequestKind = (typeof REQUEST_KINDS)[number]
+
+/** Their order is part of the protocol. After `unknown` a command may have been applied; after those that follow it, it was not. */
+export const OUTCOMES = ['done', 'unknown', 'not-leader', 'overloaded', 'disk-full', 'too-large', 'unreadable'] as const
+export type Outcome = (typeof OUTCOMES)[number]
+
+export interface Answer {
+  readonly outcome: Outcome
+  /** The cluster's time at a moment between request and answer. Only a leader tells it (R5). */
+  readonly time?: Interval | undefined
+  readonly body: Uint8Array
+}
+
+export const NO_BODY: Uint8Array = /* @__PURE__ */ new Uint8Array(0)
+
+/** Answered when a write has made way for this waiter, or after `ms`. */
+export interface Wait {
+  readonly key: RecordKey
+  readonly ms: number
+  readonly owner?: string | undefined
+  readonly share?: Share | undefined
+}
+
+export interface ListRequest {
+  readonly prefix: string
+  /** 0, or the `next` of the page before. */
+  readonly cursor: number
+}
+
+export interface Listed {
+  /** Keys, and records in base64. */
+  readonly records: readonly (readonly [RecordKey, string])[]
+  readonly next?: number | undefined
+}
+
+export const jsonBody = (value: Wait | ListRequest | Listed): Uint8Array => Buffer.from(JSON.stringify(value))
+
+export const textOf = ({ buffer, byteOffset, byteLength }: Uint8Array): string =>
+  Buffer.from(buffer, byteOffset, byteLength).toString()
+
+/** The connection has failed. An `AlonceError` as the cause says that another try can't help. */
+export interface Unanswered {
+  readonly outcome: 'unanswered'
+  readonly cause: unknown
+  readonly wasSent: boolean
+}
+
+/** The client's way to a server: its only port. */
+export interface Link {
+  /** For messages: `raft://a:7420`. */
+  readonly name: string
+  /** Rises with everything that arrives: a server that is slow is not silent. */
+  readonly heard: number
+  /**
+   * Calls `done` once, and not during this call.
+   *
+   * @returns a function that gives the request up, and says whether it had been sent
+   */
+  send(kind: RequestKind, body: Uint8Array, done: (answer: Answer | Unanswered) => void): () => boolean
+  /** Ends the connection. The next request makes a new one. */
+  reset(cause: Error): void
+}

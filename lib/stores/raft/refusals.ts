@@ -1,0 +1,34 @@
+import { AlonceError, type ErrorCode } from '../../errors.ts'
+import type { Refused } from './codec.ts'
+import type { Outcome, Unanswered } from './protocol.ts'
+
+/** Why a request has no reply: as the connection, the member or the state machine says. */
+export interface Failure {
+  readonly outcome: Unanswered['outcome'] | Exclude<Outcome, 'done'> | Refused['refused']
+  readonly cause?: unknown
+  readonly retryAfterMs?: number | undefined
+}
+
+const LATER = 'Try again later.'
+
+const FAILURES: { readonly [outcome in Failure['outcome']]: readonly [ErrorCode, what: string, remedy: string] } = {
+  unanswered: ['STORE_UNAVAILABLE', 'does not answer', 'Is alonce serve running there?'],
+  unknown: ['STORE_UNAVAILABLE', 'does not know what has become of the request', LATER],
+  expired: ['STORE_UNAVAILABLE', 'has received the request too late', LATER],
+  'not-leader': ['STORE_UNAVAILABLE', 'is starting or stopping', LATER],
+  overloaded: ['STORE_UNAVAILABLE', 'has more requests than it can serve', LATER],
+  'disk-full': ['STORE_UNAVAILABLE', 'has no room on its disk', 'It continues by itself when there is room.'],
+  recovering: ['STORE_UNAVAILABLE', 'was restored from a backup, and grants nothing until all earlier leases have ended', LATER],
+  'too-large': ['RESULT_TOO_LARGE', 'keeps no record of this size', 'Store a reference instead of the data.'],
+  unreadable: ['RECORD_UNREADABLE', 'can’t read the request or its record', 'Use one release of Alonce for client and server.'],
+}
+
+export function failureError(server: string, { outcome, cause, retryAfterMs }: Failure, maybeApplied: boolean): AlonceError {
+  const [code, what, remedy] = FAILURES[outcome]
+  const reason = (cause as { readonly code?: string } | undefined)?.code
+  return new AlonceError(code, `${server} ${what}${reason ? ` (${reason})` : ''}. ${remedy}`, {
+    cause,
+    retryAfterMs,
+    maybeApplied,
+  })
+}

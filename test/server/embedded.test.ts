@@ -1,0 +1,116 @@
+import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import type { Socket } from 'node:net'
+import { PassThrough } from 'node:stream'
+import fc from 'fast-check'
+import { describe, expect, test } from 'vitest'
+import { withIdempotency, withLock } from '../../lib/index.ts'
+import { lockKey } from '../../lib/records/key.ts'
+import { raftStore, startRaftNode } from '../../lib/server/index.ts'
+import { endpointOf, get } from '../../lib/stores/raft/endpoint.ts'
+import { FrameReader, FrameWriter } from '../../lib/stores/raft/frames.ts'
+import { CONNECT_PATH, PROTOCOL, REQUEST_KINDS } from '../../lib/stores/raft/protocol.ts'
+import { SocketLink } from '../../lib/stores/raft/socket-link.ts'
+import { openStore } from '../../lib/stores/url.ts'
+import { embedded, newFolder, patientStore, SECRET } from './running.ts'
+
+describe.each([true, false])('startRaftNode({ worker: %s })', (worker) => {
+  test('has a result of 4 MB after a stop, and refuses a second member in its folder', async () => {
+    const data = newFolder()
+    const receipt = randomBytes(4e6).toString('base64')
+    const first = await embedded({ data, worker })
+    await withIdempotency({ store: first.store, operation: 'charge', key: 1 }, async () => receipt)
+    await expect(embedded({ data, worker })).rejects.toMatchObject({
+      code: 'STORE_UNAVAILABLE',
+      message: expect.stringContaining(data),
+    })
+    await Promise.all([first.stop(), first.stop()])
+    const { store } = await embedded({ data, worker })
+    expect((await withIdempotency({ store, operation: 'charge', key: 1 }, async () => 'again')) === receipt).toBe(true)
+  })
+})
+
+test('by default the member answers while the application blocks its thread', async () => {
+  await using node = await startRaftNode({ data: newFolder(), listen: '127.0.0.1:0', secret: SECRET })
+  expect(String(execFileSync('curl', ['-sm60', '--noproxy', '*', `http://${node.address}/health/ready`]))).toContain('"ready"')
+  expect(await node.store.read(lockKey('a'))).toBeUndefined()
+})
+
+test('I55 1,200 calls at once on one connection: each key runs once, and gets its own result', async () => {
+  const { store } = await embedded()
+  const ran: number[] = []
+  const keys = Array.from({ length: 1200 }, (_, i) => i % 600)
+  const pay = (key: number) =>
+    withIdempotency({ store, operation: 'charge', key, waitMs: 200_000 }, async () => ran.push(key) && key)
+  expect(await Promise.all(keys.map(pay))).toEqual(keys)
+  expect(ran).toHaveLength(600)
+})
+
+test('a client needs the secret, which may stand in the URL, and no error shows it', async () => {
+  const { address } = await embedded({ secret: `${SECRET}/` })
+  for (const secret of [undefined, SECRET])
+    await expect(patientStore(address, secret).read(lockKey('a'))).rejects.toMatchObject({
+      code: 'STORE_DENIED',
+      message: expect.not.stringContaining(SECRET),
+    })
+  await using store = await openStore(`raft://:${SECRET}%2F@${address}`, { requestTimeoutMs: 60_000 })
+  expect(await withLock({ store, key: 'a' }, async () => 'ran')).toBe('ran')
+})
+
+test('what has found no server was certainly not applied', async () => {
+  const store = raftStore({ servers: ['127.0.0.1:1'], requestTimeoutMs: 100, totalTimeoutMs: 100 })
+  await expect(withLock({ store, key: 'a' }, async () => 'ran')).rejects.toMatchObject({
+    code: 'STORE_UNAVAILABLE',
+    maybeApplied: false,
+  })
+})
+
+test.each([
+  { listen: '7420' },
+  { listen: 'a:99999' },
+  { data: '' },
+  { secret: 'short' },
+  { clientSecret: SECRET },
+  { port: 1 },
+  { name: 'a b' },
+])('startRaftNode refuses %o', (options) =>
+  expect(startRaftNode(options as object)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: Object.keys(options)[0] }),
+)
+
+test('R7 R8 whatever a client sends is answered or ends its connection, and the server goes on', async () => {
+  const { address, store } = await embedded()
+  const endpoint = endpointOf([address], undefined)
+  const link = new SocketLink(endpoint)
+  const bodies = [...fc.sample(fc.uint8Array(), 50), ...fc.sample(fc.json(), 50).map((text) => Buffer.from(text))]
+  const asked = REQUEST_KINDS.flatMap((kind) => bodies.map((body) => new Promise((resolve) => link.send(kind, body, resolve))))
+  expect(await Promise.all(asked)).toContainEqual(expect.objectContaining({ outcome: 'unreadable' }))
+  const [, socket] = (await once(
+    get(endpoint, CONNECT_PATH, { headers: { connection: 'upgrade', upgrade: PROTOCOL } }),
+    'upgrade',
+  )) as [unknown, Socket]
+  socket.resume().write(Buffer.alloc(100, 0xff))
+  await once(socket, 'close')
+  expect(await withLock({ store, key: 'a' }, async () => 'ran')).toBe('ran')
+})
+
+test('frames arrive whole, wherever the stream is cut', () => {
+  const time = fc.option(fc.record({ earliest: fc.maxSafeNat(), latest: fc.maxSafeNat() }), { nil: undefined })
+  const frame = fc.record({
+    id: fc.nat(),
+    code: fc.nat(255),
+    time,
+    body: fc.uint8Array({ maxLength: 100 }).map((bytes) => Buffer.from(bytes)),
+  })
+  fc.assert(
+    fc.property(fc.array(frame, { minLength: 1 }), fc.integer({ min: 1, max: 90 }), (frames, step) => {
+      const stream = new PassThrough()
+      const [writer, reader] = [new FrameWriter(stream), new FrameReader(100)]
+      for (const each of frames) writer.write(each)
+      writer.flush()
+      const bytes = stream.read() as Buffer
+      const chunks = Array.from({ length: Math.ceil(bytes.length / step) }, (_, i) => bytes.subarray(i * step, (i + 1) * step))
+      expect(chunks.flatMap((chunk) => reader.read(chunk))).toEqual(frames)
+    }),
+  )
+})

@@ -1,0 +1,57 @@
+import { expect, test, vi } from 'vitest'
+import type { Disk, DiskFile } from '../../lib/raft/log/disk.ts'
+import { lockKey } from '../../lib/records/key.ts'
+import type { ServerEvent } from '../../lib/server/index.ts'
+import { embedded, newFolder } from './running.ts'
+
+/** Real files, whose writes fail on demand: only root can mount a disk that is small. */
+const fault = vi.hoisted(() => ({ code: undefined as string | undefined }))
+
+vi.mock('../../lib/raft/log/disk.ts', async (original) => {
+  const real = await original<typeof import('../../lib/raft/log/disk.ts')>()
+  const failing = (file: DiskFile): DiskFile => ({
+    ...file,
+    writeDurably: (...write) =>
+      fault.code ? Promise.reject(Object.assign(new Error('planted'), fault)) : file.writeDurably(...write),
+  })
+  const nodeDisk = async (folder: string): Promise<Disk> => {
+    const disk = await real.nodeDisk(folder)
+    return {
+      ...disk,
+      open: (...given) => disk.open(...given).then(failing),
+      create: (...given) => disk.create(...given).then(failing),
+    }
+  }
+  return { ...real, nodeDisk }
+})
+
+const acquire = (name: string) => ({ type: 'lock.acquire', key: lockKey(name), owner: 'a', leaseMs: 600_000 }) as const
+
+test('R10 a full disk: the sentence, reads go on, and writes continue by themselves', async () => {
+  const events: ServerEvent[] = []
+  const { store, address } = await embedded({ onEvent: (event) => events.push(event) })
+  await store.execute(acquire('before'))
+  fault.code = 'ENOSPC'
+  const waiting = store.execute(acquire('during'))
+  await expect
+    .poll(() => events)
+    .toContainEqual({ event: 'disk-full', message: expect.stringMatching(/^No room in .*MB free.*by itself/) })
+  expect((await fetch(`http://${address}/health/ready`)).status).toBe(503)
+  expect(await store.read(lockKey('before'))).toMatchObject({ holder: { owner: 'a' } })
+  fault.code = undefined
+  expect(await waiting).toMatchObject({ outcome: 'acquired' })
+  await expect.poll(() => events.map(({ event }) => event)).toContain('disk-free')
+})
+
+test('a disk that fails stops the server, which grants nothing and frees its folder', async () => {
+  const events: ServerEvent[] = []
+  const data = newFolder()
+  const { store, stop } = await embedded({ data, onEvent: (event) => events.push(event) })
+  await store.execute(acquire('before'))
+  fault.code = 'EIO'
+  await expect(store.execute(acquire('during'), { timeoutMs: 300 })).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  await expect.poll(() => events).toContainEqual({ event: 'failed', message: expect.stringContaining('The disk failed') })
+  await stop()
+  fault.code = undefined
+  expect(await (await embedded({ data })).store.read(lockKey('before'))).toMatchObject({ holder: { owner: 'a' } })
+})
