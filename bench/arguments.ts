@@ -1,4 +1,15 @@
-export const PARTS = ['costs', 'latency', 'cpu', 'size', 'contention', 'effects', 'faults', 'raft', 'databases'] as const
+export const PARTS = [
+  'costs',
+  'latency',
+  'cpu',
+  'size',
+  'contention',
+  'effects',
+  'faults',
+  'raft',
+  'databases',
+  'cluster',
+] as const
 export type Part = (typeof PARTS)[number]
 
 export interface Arguments {

@@ -4,6 +4,7 @@ import { versionOf } from './installation.ts'
 import { describeMachine } from './machine.ts'
 import { measureParts } from './parts/bundle-parts.ts'
 import { askChild } from './parts/child.ts'
+import { measureCluster } from './parts/cluster.ts'
 import { measureContention } from './parts/contention.ts'
 import type { CostsWish } from './parts/costs.process.ts'
 import type { Cost } from './parts/costs.ts'
@@ -101,14 +102,17 @@ const MEASURES: { readonly [part in Part]: (run: Run) => Promise<Partial<Results
     faults: await runFaults({ endpoint, quick, atOnce: 4, onStep: (done, of, what) => progress.step(done, of, what) }),
   }),
   raft: async ({ quick, progress }) => {
-    const plan = quick
-      ? { rounds: 1, steps: 500_000, seeds: 50, records: 100_000, snapshots: 1 }
-      : { rounds: 5, steps: 3_000_000, seeds: 300, records: 1_000_000, snapshots: 3 }
+    const plan = quick ? { rounds: 1, steps: 500_000, seeds: 50 } : { rounds: 5, steps: 3_000_000, seeds: 300 }
     let done = 0
-    return { raft: await measureRaft({ ...plan, onStep: (what) => progress.step(done++, plan.rounds * 3, what) }) }
+    return { raft: await measureRaft({ ...plan, onStep: (what) => progress.step(done++, plan.rounds * 2, what) }) }
   },
   databases: ({ quick, progress }) => {
     progress.step(0, 1, 'rounds of all locks and calls in turn')
     return measureDatabases(quick ? { rounds: 3, calls: 40 } : { rounds: 30, calls: 400 })
+  },
+  cluster: async ({ quick, progress }) => {
+    progress.step(0, 1, 'locks beside Redis, then snapshots and restarts')
+    const plan = quick ? { records: 100_000, rounds: 1, roundMs: 200 } : { records: 1_000_000, rounds: 5, roundMs: 400 }
+    return { cluster: await measureCluster(plan) }
   },
 }

@@ -1,6 +1,7 @@
 import type { Part } from './arguments.ts'
 import type { Machine } from './machine.ts'
 import type { BundlePart } from './parts/bundle-parts.ts'
+import type { ClusterFigures } from './parts/cluster.ts'
 import type { ContentionReport } from './parts/contention.process.ts'
 import type { Cost } from './parts/costs.ts'
 import type { CpuFigure } from './parts/cpu.ts'
@@ -30,4 +31,5 @@ export interface Results extends Partial<DatabasesReport> {
   readonly fair?: ContentionReport
   readonly faults?: readonly FaultCell[]
   readonly raft?: RaftFigures
+  readonly cluster?: ClusterFigures
 }

@@ -1,6 +1,7 @@
 import { idealMs } from '../parts/contention.ts'
 import type { Results } from '../results.ts'
 import { figure, spreadText } from '../statistics.ts'
+import { clusterGoals } from './cluster.ts'
 import { effectGoals } from './effect-goals.ts'
 import type { Goal } from './goal.ts'
 
@@ -15,6 +16,7 @@ export function goalsOf(results: Results): Goal[] {
     ...(effects && fair ? effectGoals(effects, { ...fair, idealMs: idealMs(fair) }) : []),
     ...raftGoals(results),
     ...databaseGoals(results),
+    ...clusterGoals(results),
   ]
 }
 
@@ -108,7 +110,7 @@ function contentionGoals({ contention }: Results): Goal[] {
 
 function raftGoals({ raft }: Results): Goal[] {
   if (!raft) return []
-  const { coreSteps, simulatedEvents, stall } = raft
+  const { coreSteps, simulatedEvents } = raft
   return [
     {
       what: 'Raft, the protocol alone: messages a second, 5 members on one core',
@@ -121,12 +123,6 @@ function raftGoals({ raft }: Results): Goal[] {
       goal: '≤ 180 s',
       measured: `${figure(1e7 / simulatedEvents.median)} s`,
       met: 1e7 / simulatedEvents.median <= 180,
-    },
-    {
-      what: `Raft: longest turn while ${stall.records} records go into a snapshot`,
-      goal: '≤ 10 ms',
-      measured: `${spreadText(stall.during)} ms; without a snapshot ${spreadText(stall.without)} ms`,
-      met: stall.during.median <= 10,
     },
   ]
 }

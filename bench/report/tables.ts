@@ -6,6 +6,7 @@ import { LATENCY_CASES } from '../parts/latency.ts'
 import { ALL_PRODUCTS, LOCK_PRODUCTS, ONCE_PRODUCTS, type ProductId, TITLE } from '../products/products.ts'
 import type { Results } from '../results.ts'
 import { figure, type Spread, spreadText } from '../statistics.ts'
+import { clusterTables } from './cluster.ts'
 import { goalsOf } from './goals.ts'
 import { table } from './markdown.ts'
 
@@ -25,6 +26,7 @@ export function reportOf(results: Results): string {
     idempotencyFaults,
     lockFaults,
     raft,
+    clusterTables,
   ]
   return sections
     .map((section) => section(results))
@@ -165,15 +167,11 @@ function effects({ effects: found, fair }: Results): string {
 
 function raft({ raft: found }: Results): string {
   if (!found) return ''
-  const { coreSteps, coreStepsOfCpu, simulatedEvents, stall } = found
+  const { coreSteps, coreStepsOfCpu, simulatedEvents } = found
   const rows = [
     ['protocol, 5 members: messages a second', thousands(coreSteps)],
     ['protocol: messages per second of processor time', thousands(coreStepsOfCpu)],
     ['simulation, all cores: events a second', thousands(simulatedEvents)],
-    [`snapshot of ${stall.records} records beside writes: longest turn`, `${spreadText(stall.during)} ms`],
-    ['the longest garbage collection meanwhile', `${spreadText(stall.longestCollection)} ms`],
-    ['the same load without a snapshot: longest turn', `${spreadText(stall.without)} ms`],
-    ['the snapshot takes', `${spreadText(stall.snapshotSeconds)} s`],
   ]
   return `## Raft\n\n${table(['', 'median (quartiles)'], rows)}`
 }
