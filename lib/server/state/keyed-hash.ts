@@ -2,7 +2,7 @@ import type { Random } from '../../runtime.ts'
 
 export type Hash = (bytes: Uint8Array, start: number, end: number) => number
 
-export const HASHES = 2 ** 32
+export const HASHES: number = 2 ** 32
 
 /**
  * After HalfSipHash-1-3 (Aumasson and Bernstein, "SipHash: a fast short-input PRF", 2012): who does not know the secret can't choose

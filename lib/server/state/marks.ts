@@ -3,7 +3,7 @@ import { CLAIM_MS } from '../../records/lock-rules.ts'
 import type { AlonceRecord } from '../../records/record.ts'
 import { DAY_MS } from '../../records/time.ts'
 import { struct } from '../../stores/raft/codec-shapes.ts'
-import { number } from '../../stores/raft/codec-values.ts'
+import { type Format, number } from '../../stores/raft/codec-values.ts'
 
 /** What is replicated besides the records: high-water marks, so that no question needs a look at all of them. */
 export interface Marks {
@@ -23,7 +23,7 @@ export interface Marks {
   grantsFromMs: number
 }
 
-export const marksFormat = struct<Marks>({
+export const marksFormat: Format<Marks> = struct<Marks>({
   timeMs: number,
   highest: number,
   leasesEndMs: number,

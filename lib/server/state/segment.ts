@@ -22,7 +22,7 @@ export class Segment {
   used = 0
   deadBytes = 0
   /** No live entry is purged before. */
-  firstPurgeMs = NEVER
+  firstPurgeMs: number = NEVER
 
   constructor(address: number, bytes: number) {
     this.address = address
@@ -52,7 +52,7 @@ export class Segment {
     this.deadBytes += this.end(at) - at
   }
 
-  isLive(at: number, generation = Number.POSITIVE_INFINITY): boolean {
+  isLive(at: number, generation: number = Number.POSITIVE_INFINITY): boolean {
     const died = this.buffer.readUInt32LE(at + DIED)
     return died === 0 || died > generation
   }

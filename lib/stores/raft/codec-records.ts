@@ -11,13 +11,13 @@ import type {
   Waiter,
   Withdrawal,
 } from '../../records/record.ts'
-import { dictionary, list, optional, struct, union } from './codec-shapes.ts'
+import { dictionary, list, type Optional, optional, struct, union } from './codec-shapes.ts'
 import { boolean, branded, choice, type Format, number, text } from './codec-values.ts'
 
-export const fence = branded<number, Fence>(number)
-export const crashed = optional(struct<Crashed>({ fence, attempt: number }))
-export const checkpoints = dictionary(text)
-export const label = optional(text)
+export const fence: Format<Fence> = branded<number, Fence>(number)
+export const crashed: Optional<Crashed> = optional(struct<Crashed>({ fence, attempt: number }))
+export const checkpoints: Format<{ readonly [name: string]: string }> = dictionary(text)
+export const label: Optional<string> = optional(text)
 const sinceMs = optional(number)
 
 const body: Format<StoredResult['body']> = {
@@ -28,7 +28,7 @@ const body: Format<StoredResult['body']> = {
   read: (from) => from.bytes(),
 }
 
-export const result = struct<StoredResult>({
+export const result: Format<StoredResult> = struct<StoredResult>({
   form: choice('value', 'error', 'unstorable'),
   codec: text,
   traceparent: optional(text),
@@ -44,7 +44,7 @@ const head = {
   intervention: optional(struct<Intervention>({ fence, reason: text, by: optional(text), atMs: number })),
 }
 
-export const holder = struct<ExclusiveHolder>({
+export const holder: Format<ExclusiveHolder> = struct<ExclusiveHolder>({
   owner: text,
   expiresAtMs: number,
   label,
@@ -53,7 +53,7 @@ export const holder = struct<ExclusiveHolder>({
 })
 const member = struct<Member>({ fence, expiresAtMs: number, leaseMs: number, weight: number, label, sinceMs })
 
-export const record = union<AlonceRecord, 'kind'>('kind', {
+export const record: Format<AlonceRecord> = union<AlonceRecord, 'kind'>('kind', {
   lock: {
     ...head,
     holder: optional(holder),

@@ -1,7 +1,7 @@
 import type { Completed, Reply } from '../../records/command.ts'
 import { checkpoints, crashed, fence, holder, label, result } from './codec-records.ts'
 import { either, optional, struct, union } from './codec-shapes.ts'
-import { boolean, choice, number, text } from './codec-values.ts'
+import { boolean, choice, type Format, number, text } from './codec-values.ts'
 
 /**
  * The command was in the log, and nothing was applied.
@@ -57,4 +57,4 @@ const outcome = union<Exclude<Reply, Completed>, 'outcome'>('outcome', {
 
 const applied = either((value: Reply): value is Completed => 'result' in value, replay, outcome)
 
-export const reply = either<Refused, Reply>((value) => 'refused' in value, refused, applied)
+export const reply: Format<Reply | Refused> = either<Refused, Reply>((value) => 'refused' in value, refused, applied)

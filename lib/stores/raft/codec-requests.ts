@@ -4,6 +4,7 @@ import { DAY_MS } from '../../records/time.ts'
 import * as stored from './codec-records.ts'
 import { optional, struct, union } from './codec-shapes.ts'
 import { boolean, branded, checked, choice, type Format, number, text } from './codec-values.ts'
+import { MAX_RESULT_BYTES } from './protocol.ts'
 
 /** A command as it travels, and as it lies in the log. Its times are the cluster's. */
 export interface Request {
@@ -16,7 +17,6 @@ export interface Request {
 }
 
 // The limits decide what a replay of the log executes: to change one takes a new version of the transitions (R2).
-export const MAX_RESULT_BYTES = 6 * 1024 * 1024
 const MAX_NOTE_CHARS = 1024
 
 const chars = (what: string, most: number): Format<string> =>
@@ -76,4 +76,4 @@ const command = union<Command, 'type'>('type', {
 /** Infinite where the sender does not know the cluster's time yet. */
 const time = optional(checked(number, (value) => !Number.isNaN(value), 'a time'))
 
-export const request = struct<Request>({ resent: boolean, firstSentAtMs: time, deadlineMs: time, command })
+export const request: Format<Request> = struct<Request>({ resent: boolean, firstSentAtMs: time, deadlineMs: time, command })

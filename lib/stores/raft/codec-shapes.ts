@@ -1,6 +1,6 @@
 import { choice, type Format } from './codec-values.ts'
 
-interface Optional<T> {
+export interface Optional<T> {
   readonly optional: Format<T>
 }
 export const optional = <T>(format: Format<T>): Optional<T> => ({ optional: format })
