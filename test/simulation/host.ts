@@ -5,6 +5,7 @@ import type { NodeOptions } from '../../lib/raft/node/options.ts'
 import type { PeerMessage } from '../../lib/raft/node/ports.ts'
 import { groupOf } from '../raft/group/records.ts'
 import { type CrashKind, type Operation, SimulatedDisk } from './disk.ts'
+import type { Handshakes } from './handshakes.ts'
 import { type MachineWorld, WatchedMachine } from './machine.ts'
 import { type Profile, TICK_MS } from './profile.ts'
 import { SeededRandom } from './random.ts'
@@ -16,6 +17,8 @@ export interface HostWorld {
   readonly profile: Profile
   readonly scheduler: Scheduler
   readonly founders: readonly MemberId[]
+  /** Without it a member is told who it is, and takes every message. */
+  readonly handshakes: Handshakes | undefined
   readonly send: (host: Host, message: PeerMessage) => void
   readonly opened: (host: Host) => void
   /** Its process has stopped, or did not start. */
@@ -101,7 +104,9 @@ export class Host {
     this.#clockOrigin = this.#world.scheduler.now - this.#random.below(1_000_000)
     this.#clockRate = 1 + CLOCK_DRIFT * this.#random.pick([-1, 0, 1, 1])
     const isCurrent = (): boolean => life === this.#life
-    openNode(this.#options(isCurrent)).then(
+    const options = this.#options(isCurrent)
+    const opening = this.#world.handshakes?.open(this, options) ?? openNode(options)
+    opening.then(
       (node) => {
         if (!isCurrent()) return
         this.node = node
@@ -180,11 +185,17 @@ export class Host {
   receive(message: PeerMessage): void {
     const { node } = this
     if (!node || !this.isUp) return
-    if (this.#world.scheduler.now < this.pausedUntil) this.call((later) => later.receive(message))
+    if (this.#world.scheduler.now < this.pausedUntil) this.call(() => this.receive(message))
     else {
-      node.receive(message)
+      if (this.#world.handshakes) this.#world.handshakes.receive(this, message)
+      else node.receive(message)
       this.#world.stepped(this)
     }
+  }
+
+  /** Runs in this process, whether or not it has a node yet. */
+  after(ms: number, run: () => void): void {
+    if (this.isUp) this.#later(ms, run)
   }
 
   /** Calls the node from outside. False if no process is running. */

@@ -335,6 +335,48 @@ export const mutants: readonly Mutant[] = [
     replace: '',
   },
   {
+    name: 'founds the group when a majority has answered',
+    file: 'raft/group/first-start.ts',
+    find: 'if (silent.length > 0) {',
+    replace: 'if (silent.length >= answers.length) {',
+  },
+  {
+    name: 'gives an emptied disk the seat of its name',
+    file: 'raft/group/first-start.ts',
+    find: '(member) => member.diskId === diskId',
+    replace: '(member) => member.name === name',
+  },
+  {
+    name: 'takes a new disk id after an interrupted first start',
+    file: 'raft/group/folder.ts',
+    find: '{ ...found, isRestored: fresh.isRestored }',
+    replace: 'fresh',
+  },
+  {
+    name: 'does not sync the directory of its identity',
+    file: 'raft/group/identity-file.ts',
+    find: '  await disk.syncDirectory()\n',
+    replace: '',
+  },
+  {
+    name: 'stops a removed member while its vote may be needed',
+    file: 'raft/group/changes.ts',
+    find: 'changeTo(group.members, ids.map(remove))',
+    replace: 'changeTo(group.members.filter(({ id }) => !ids.includes(id)), ids.map(remove))',
+  },
+  {
+    name: 'does not ask around when it hears no leader',
+    file: 'raft/group/gate.ts',
+    find: '!this.hears(node.status().lead) || ',
+    replace: '',
+  },
+  {
+    name: 'gives the id of a removed member again',
+    file: 'raft/group/record.ts',
+    find: 'Math.max(group.nextId, ',
+    replace: 'Math.max(',
+  },
+  {
     name: 'switches to newer transitions before all members know them',
     file: 'raft/node/versions.ts',
     find: 'if (!answer || this.#tick - answer.tick > 3 * askTicks) return 0',

@@ -55,13 +55,18 @@ export class SimulatedNetwork {
     })
   }
 
+  /** For what is no message of the protocol. */
+  carry(from: MemberId, to: MemberId, arrive: () => void): void {
+    if (!this.#isLost({ from, to })) this.#scheduler.after(this.delay(), arrive)
+  }
+
   delay(): number {
     const { delayMs, tailMs, tailShare } = this.#profile
     const tail = this.#random.happens(tailShare) ? this.#random.fraction() * tailMs : 0
     return delayMs * (0.5 + this.#random.fraction()) + (this.isPerfect ? 0 : tail)
   }
 
-  #isLost({ type, from, to }: PeerMessage): boolean {
+  #isLost({ type, from, to }: Partial<Pick<PeerMessage, 'type' | 'from' | 'to'>>): boolean {
     if (this.#cuts.size > 0 && this.#cuts.has(`${from}-${to}`)) return true
     if (type === 'MsgApp' && this.entriesOnlyTo !== undefined && this.entriesOnlyTo !== to) return true
     return !this.isPerfect && this.#random.happens(this.#profile.loss + this.extraLoss)

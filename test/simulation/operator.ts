@@ -80,7 +80,7 @@ export class Operator {
         this.#replayFigure8(fault)
         break
       case 'flip':
-        this.#flip(host, fault)
+        if (!this.#world.profile.hasRoster) this.#flip(host, fault)
         break
       case 'slow-apply':
         this.#slowDown(host, fault)
@@ -107,7 +107,7 @@ export class Operator {
         this.#world.leader()?.call((node) => node.transferLeadership(other.id))
         break
       case 'change':
-        if (!this.#world.profile.changes) break
+        if (!this.#world.profile.changes || this.#world.profile.hasRoster) break
         this.#change(fault)
         // Often a second change follows before the first one is done, perhaps under another leader.
         if (fault.peer % 2 === 0)
@@ -164,7 +164,8 @@ export class Operator {
     const cutAt = 62 + draw * 50 + this.#random.below(30)
     host.busyMs = 10 + draw * 30
     this.#world.burst(50, 4)
-    if (profile.changes) for (let times = 0; times < 20; times++) scheduler.after(5 + times * 5, () => this.#toggleLearner())
+    if (profile.changes && !profile.hasRoster)
+      for (let times = 0; times < 20; times++) scheduler.after(5 + times * 5, () => this.#toggleLearner())
     scheduler.after(cutAt, () => {
       if (!this.#world.faultsEnded) for (const other of hosts) network.cut(other.id, host.id)
     })

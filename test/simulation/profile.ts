@@ -44,6 +44,8 @@ export interface Profile {
   readonly probeMs: number
   /** Whether members are added and removed. Otherwise a disk may be damaged, and its member is replaced. */
   readonly changes: boolean
+  /** Whether members start by `openMember` (`Administrator`). Otherwise the operator makes changes that no `Roster` would. */
+  readonly hasRoster: boolean
 }
 
 export const TICK_MS = 10
@@ -55,10 +57,10 @@ const THEMES: readonly Theme[] = ['all', 'all', 'all', 'tails', 'tails', 'reads'
 export function profileOf(seed: number): Profile {
   const random = new SeededRandom(seed, 'profile')
   const theme = random.pick(THEMES)
-  return { ...general(theme, random), ...particular(theme, random) }
+  return { ...general(theme, random), ...particular(theme, random), hasRoster: random.happens(0.25) }
 }
 
-function general(theme: Theme, random: SeededRandom): Profile {
+function general(theme: Theme, random: SeededRandom): Omit<Profile, 'hasRoster'> {
   return {
     theme,
     founders: random.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 7]),

@@ -3,6 +3,7 @@ import { isLogFailure } from '../../lib/raft/log/failure.ts'
 import type { AppliedTo } from '../../lib/raft/node/applier.ts'
 import type { PeerMessage } from '../../lib/raft/node/ports.ts'
 import { VersionUnknown } from '../../lib/raft/node/versions.ts'
+import { Administrator } from './administrator.ts'
 import { Client } from './client.ts'
 import { type Execution, History } from './history.ts'
 import { Host } from './host.ts'
@@ -58,6 +59,7 @@ export class World {
   readonly #random: SeededRandom
   readonly #clients: readonly Client[]
   readonly #operator: Operator
+  readonly #administrator: Administrator | undefined
   readonly #probes: Probes
   readonly #workload: Workload
   readonly #releases: Releases
@@ -90,6 +92,7 @@ export class World {
     this.invariants = new Invariants(this.#founders)
     this.#clients = Array.from({ length: profile.clients }, (_, i) => this.#client(`client${i}`))
     this.#operator = new Operator(this, new SeededRandom(seed, 'operator'))
+    this.#administrator = profile.hasRoster ? new Administrator(this) : undefined
     this.#probes = new Probes({
       scheduler: this.scheduler,
       random: new SeededRandom(seed, 'observers'),
@@ -110,7 +113,8 @@ export class World {
         scheduler: this.scheduler,
         history: this.#history,
         invariants: this.invariants,
-        hosts: () => this.hosts,
+        // Clients forget the members that are gone for good.
+        hosts: () => this.hosts.filter(({ isDamaged }) => !isDamaged),
         delay: () => (!this.faultsEnded && this.#random.happens(this.profile.loss) ? undefined : this.network.delay()),
         ghosts: () => (this.faultsEnded ? 0 : this.profile.repeats),
         log: (line) => this.log(line),
@@ -137,6 +141,7 @@ export class World {
         profile: this.profile,
         scheduler: this.scheduler,
         founders: this.#founders,
+        handshakes: this.#administrator?.handshakes,
         send: (from, message) => this.#guard(() => this.#send(from, message)),
         opened: (opened) => this.#guard(() => this.#opened(opened)),
         stopped: (dead, error) => this.#guard(() => this.#stopped(dead, error)),
@@ -228,6 +233,7 @@ export class World {
 
   #stopped(host: Host, error: unknown): void {
     this.log(`member ${host.id} ends: ${String(error)}`)
+    if (this.#administrator?.retires(host, error)) return
     const isDamage = isLogFailure(error, 'LOG_DAMAGED') && host.wasFlipped
     const isExpected = this.#isTooOld(host, error) || isDamage || isEndedByDisk(host, error)
     verify(isExpected, () => `member ${host.id} stops: ${error instanceof Error ? error.stack : String(error)}`)
@@ -382,7 +388,7 @@ export class World {
 
   #hasConverged(): boolean {
     const leader = this.leader()
-    if (!leader?.node) return false
+    if (!leader?.node || this.#administrator?.isContent(leader.node) === false) return false
     const { commit, lastIndex, configuration, applied } = leader.node.status()
     if (commit !== lastIndex || applied !== commit || configuration.votersOutgoing.length > 0) return false
     return [...configuration.voters, ...configuration.learners].every((id) => {
@@ -401,5 +407,6 @@ export class World {
   }
 }
 
-/** What must be the same on every member after the same entry: everything that was executed, and the version in force. */
-const stateOf = ({ machine, node }: Host): number => machine.digest ^ Math.imul(node?.version ?? 0, 0x9e3779b1)
+/** What must be the same on every member after the same entry: everything that was executed, and the group's record. */
+const stateOf = ({ machine, node }: Host): number =>
+  machine.digest ^ Math.imul(node ? node.version + 16 * node.group.revision : 0, 0x9e3779b1)

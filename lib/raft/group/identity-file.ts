@@ -41,8 +41,13 @@ function decode(bytes: Buffer): FolderIdentity {
     throw refused(damaged(IDENTITY_FILE, 0, 'The file is not what was written'))
   const { format, identity } = decodeObject(body) ?? {}
   if (format === FORMAT) return identity as FolderIdentity
-  const finding = { file: IDENTITY_FILE, offset: 0, what: 'Written in a format that this version does not know' }
-  throw refused(foreign(finding, `This version reads format ${FORMAT}. Start the version that wrote the file.`))
+  const finding = { file: IDENTITY_FILE, offset: 0, what: 'Written by a newer release of Alonce' }
+  throw refused(
+    foreign(
+      finding,
+      `This one reads format ${FORMAT} and has changed nothing. Install the release that wrote the file, or a later one.`,
+    ),
+  )
 }
 
 /** Replaces the file atomically and durably. */
