@@ -158,14 +158,16 @@ interface Program {
 async function run({ program, args, user, data, port, url, isReady = () => true }: Program): Promise<Server> {
   let child: ChildProcess | undefined
   const start = async (): Promise<void> => {
-    // In a group of its own: PostgreSQL has several processes.
-    child = spawn(program, args, { ...user, cwd: data, stdio: 'ignore', detached: true })
+    child = spawn(program, args, { ...user, cwd: data, stdio: ['ignore', 'pipe', 'ignore'], detached: true })
+    child.stdout?.resume()
     dieTogether(child, 'group')
     await untilReady(port, child, isReady)
   }
   const kill = async (): Promise<void> => {
     if (!child || child.exitCode !== null || child.signalCode !== null) return
-    const gone = once(child, 'exit')
+    // PostgreSQL's processes leave its group, and end when they notice. Until then they answer, and no other server starts on their data.
+    // They all have its output, so the last one closes that.
+    const gone = once(child, 'close')
     killGroup(child)
     await gone
   }

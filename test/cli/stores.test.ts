@@ -195,9 +195,12 @@ describe('doctor finds what is wrong', () => {
       'redis.maxmemory-policy': { severity: 'error', found: expect.stringContaining('"allkeys-lru"') },
       'redis.replicas': { severity: 'warning' },
     })
-    expect(await wrongWith(replica.url)).toMatchObject({
-      'redis.server': { severity: 'error', remedy: 'Name the primary in the URL.' },
-    })
+    // While it loads the primary's data, it says only that.
+    await expect
+      .poll(() => wrongWith(replica.url))
+      .toMatchObject({
+        'redis.server': { severity: 'error', remedy: 'Name the primary in the URL.' },
+      })
   })
 
   test('SQLite: another journal mode', async () => {

@@ -85,9 +85,13 @@ async function callAndGetStuck(key: string): Promise<void> {
   const onEvent: OnEvent = ({ event }) => event === 'lost' && say({ told: event })
   const result = await withIdempotency({ store, operation: 'charge', key, leaseMs: LEASE_MS, onEvent }, async ({ fence }) => {
     const from = sharedNow()
+    const thawed = once(process, 'SIGCONT')
+    // Waiting for a signal does not keep a process alive.
+    const alive = setTimeout(() => undefined, PATIENCE_MS)
     say({ stuck: { key, owner, fence, askedAt, from } })
-    // Long enough to be stopped or killed in; one that is thawed goes on and completes what is no longer its own.
-    await delay(1000)
+    // Here it is stopped or killed; one that is thawed goes on and completes what is no longer its own.
+    await thawed
+    clearTimeout(alive)
     ran = { fence, from, until: sharedNow() }
     return `charged by ${owner}`
   })

@@ -233,7 +233,7 @@ class Load {
   }
 
   async #work(members: readonly Rows[], i: number): Promise<void> {
-    const store = quorumStore(members, { totalTimeoutMs: 60_000 })
+    const store = quorumStore(members, { requestTimeoutMs: 10_000, totalTimeoutMs: PATIENCE_MS })
     for (let turn = 0; !this.#isOver; turn++) {
       const key = `k${(i + turn) % 3}`
       const askedAt = this.recorder.now()

@@ -8,6 +8,7 @@ import { type RedisOptions, redisRows, redisStore } from '../../lib/stores/redis
 import type { Row, Rows } from '../../lib/stores/rows/rows.ts'
 import { type Server, startRedis } from '../../scripts/servers.ts'
 import { EVER } from '../support/memory-rows.ts'
+import { PATIENT } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
 
 const missing = serverMissing('redis')
@@ -23,7 +24,7 @@ const open: { [Symbol.dispose](): void }[] = []
 beforeAll(async () => {
   if (missing) return
   // So slow to load that it is seen loading.
-  server = await startRedis(['--key-load-delay', '200'])
+  server = await startRedis(['--key-load-delay', '300'])
   admin = quiet(new Redis(server.url))
 })
 afterAll(async () => {
@@ -55,7 +56,7 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
   })
 
   test('an operation runs once', async () => {
-    const store = redisStore({ client, prefix: `${name}:` })
+    const store = redisStore({ client, prefix: `${name}:`, ...PATIENT })
     const charge = () => withIdempotency({ store, operation: 'charge', key: 'p1' }, async () => Math.random())
     expect(await charge()).toBe(await charge())
   })
@@ -150,28 +151,19 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
 
 describe.skipIf(missing)('a server that is killed', () => {
   test('is loading for a while, and then knows what it has acknowledged', async () => {
-    const rows = redisRows({ client: quiet(new Redis(server.url, { enableReadyCheck: false })) })
-    await admin.eval("for i = 1, 5000 do redis.call('SET', 'fill' .. i, '') end", 0)
+    // A minute of loading, which is cut short when it has been seen.
+    await admin.eval("for i = 1, 200000 do redis.call('INCR', 'fill') end", 0)
     const last = row(Date.now())
-    await rows.swap('killed', undefined, { ...last, untilMs: EVER })
+    await redisRows({ client: admin }).swap('killed', undefined, { ...last, untilMs: EVER })
     await server.kill()
     await server.start()
-    const refusals: unknown[] = []
-    const found = await loaded(rows, refusals)
-    expect(refusals).toContainEqual(expect.objectContaining({ code: 'STORE_UNAVAILABLE', maybeApplied: false }))
-    expect(found).toEqual(last)
+    const client = quiet(new Redis(server.url, { enableReadyCheck: false }))
+    const rows = redisRows({ client })
+    await expect(rows.load('killed')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false })
+    await client.config('SET', 'key-load-delay', '0')
+    await expect.poll(async () => (await rows.load('killed')).row).toEqual(last)
   })
 })
-
-async function loaded(rows: Rows, refusals: unknown[]): Promise<Row | undefined> {
-  for (;;) {
-    try {
-      return (await rows.load('killed')).row
-    } catch (error) {
-      refusals.push(error)
-    }
-  }
-}
 
 test('a wrong option is told at construction', () => {
   const client = { sendCommand: async () => undefined }

@@ -105,7 +105,7 @@ describe.each(Object.entries(clients))('rows through %s', (_name, connect) => {
     const rows = await open()
     const nowMs = Date.now()
     for (const key of ['a', 'b', 'c']) await rows.swap(key, undefined, { ...row(nowMs, nowMs - HOUR_MS), untilMs: EVER })
-    await rows.swap('later', undefined, { ...row(nowMs, nowMs + 1), untilMs: EVER })
+    await rows.swap('later', undefined, { ...row(nowMs, nowMs + HOUR_MS), untilMs: EVER })
     await rows.swap('never', undefined, { ...row(nowMs), untilMs: EVER })
     expect(await rows.purge?.(2)).toBe(2)
     expect(await rows.purge?.(2)).toBe(1)
@@ -233,14 +233,15 @@ else
 
     test('a replica answers nothing: it may be behind', async () => {
       const server = await startPostgres()
-      const client = new pg.Pool({ connectionString: server.url })
-      client.on('error', () => undefined)
-      await client.query(postgresTable())
-      const folder = (await client.query('SHOW data_directory')).rows[0].data_directory
+      const before = new pg.Pool({ connectionString: server.url }).on('error', () => undefined)
+      await before.query(postgresTable())
+      const folder = (await before.query('SHOW data_directory')).rows[0].data_directory
+      await before.end()
       await server.kill()
       // It now waits for a primary, and serves reads meanwhile.
       writeFileSync(join(folder, 'standby.signal'), '')
       await server.start()
+      const client = new pg.Pool({ connectionString: server.url }).on('error', () => undefined)
       const rows = postgresRows({ client })
       await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false })
       const swap = rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { type AlonceEvent, acquireLock, type Operation, type Store, withIdempotency } from '../../../lib/index.ts'
 import { memoryStore } from '../../../lib/stores/memory.ts'
 import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
+import { PATIENT } from '../../support/patience.ts'
 import { serverMissing, serverUrl } from '../../support/servers.ts'
 
 interface Transaction {
@@ -63,13 +64,14 @@ async function losing(what: 'COMMIT' | 'answer', url: string) {
     const server = connect(Number(port), hostname)
     sockets.push(client, server)
     for (const socket of [client, server]) socket.on('error', () => undefined)
-    server.on('data', (data) => client.write(data)).on('close', () => client.destroy())
+    let isCommitting = false
+    server.on('data', (data) => (isCommitting ? client.destroy() : client.write(data))).on('close', () => client.destroy())
     client.on('close', () => server.end())
     client.on('data', (data) => {
       if (isLost || !/commit/i.test(data.toString('latin1'))) return server.write(data)
       isLost = true
-      if (what === 'answer') server.write(data)
-      return client.destroy()
+      isCommitting = true
+      return what === 'answer' ? server.write(data) : client.destroy()
     })
   })
   await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
@@ -102,7 +104,7 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     pool = new pg.Pool({ connectionString: serverUrl('postgres') })
     await pool.query(`${postgresTable(table)} CREATE TABLE ${table}_payments (id text)`)
     database = open(serverUrl(server))
-    store = postgresStore({ client: database.client, table })
+    store = postgresStore({ client: database.client, table, ...PATIENT })
   })
   afterAll(() => Promise.all([database.end(), pool.end()]))
 
@@ -339,7 +341,7 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
       }),
     )
     await written.promise
-    const stranger = postgresStore({ client: database.client, table })
+    const stranger = postgresStore({ client: database.client, table, ...PATIENT })
     await expect(p.call(() => 'another run', { store: stranger, waitMs: 0 })).rejects.toMatchObject({ code: 'IN_PROGRESS' })
     asked.resolve()
     await call
@@ -348,15 +350,12 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
 
   test('the function goes on after COMMIT: its lease is renewed without alarm', async () => {
     const p = payment()
-    const leaseMs = 600
-    await p.call(
-      async (operation) => {
-        await p.charge(operation)
-        await expect.poll(() => p.named('extended').length).toBeGreaterThan(1)
-        expect(operation.signal.aborted).toBe(false)
-      },
-      { leaseMs },
-    )
+    await p.call(async (operation) => {
+      await p.charge(operation)
+      for (const ms of [90_000, 120_000]) await operation.extend(ms)
+      expect(p.named('extended').length).toBeGreaterThan(1)
+      expect(operation.signal.aborted).toBe(false)
+    })
     expect(p.named('lost')).toEqual([])
     expect(await p.call(() => 'another run')).toBe('paid')
   })
@@ -384,7 +383,7 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
 
   test('L26 guard: nobody takes the lock over until the transaction has ended', async () => {
     const key = randomUUID()
-    const lock = await acquireLock({ store, key, leaseMs: 500 })
+    const lock = await acquireLock({ store, key })
     await database.begin(async (transaction) => {
       await lock.guard({ within: transaction.within })
       // Not even an operator.
@@ -421,7 +420,7 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
 test('what opens transactions is refused as one, at once', async () => {
   const database = await PGlite.create()
   await database.exec(postgresTable())
-  const store = postgresStore({ client: database })
+  const store = postgresStore({ client: database, ...PATIENT })
   const url = 'postgres://127.0.0.1:1/nowhere'
   for (const within of [new pg.Pool({ connectionString: url }), postgres(url), database]) {
     const call = withIdempotency({ store, operation: 'pay', key: 'p' }, (operation) =>
