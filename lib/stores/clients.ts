@@ -49,6 +49,8 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
   const seconds = timeoutMs / 1000
   const sql = found.default(url, {
     max: MAX_CONNECTIONS,
+    // PgBouncer 1.18 loses the answers to pipelined requests.
+    max_pipeline: 1,
     unref_sockets: true,
     connect_timeout: seconds,
     query_timeout: seconds,

@@ -104,6 +104,17 @@ describe.skipIf(missing)('a connection that has gone silent is replaced within o
   })
 })
 
+test.skipIf(missing ?? serverMissing('pgbouncer'))(
+  'postgres behind PgBouncer answers more requests than it has connections',
+  async () => {
+    const { client, close } = (await withPostgres(serverUrl('pgbouncer'), 60_000)) ?? notInstalled('PostgreSQL', 'postgres')
+    const names = Array.from({ length: 200 }, (_, at) => String(at))
+    const answers = await Promise.all(names.map((name) => askOf(client)('SELECT $1::text AS name, pg_sleep(0.001)', [name])))
+    expect(answers.map(([answer]) => answer?.['name'])).toEqual(names)
+    await close()
+  },
+)
+
 /** Passes on what goes to a server, until it falls silent for the connections that there are: nobody hears that they are gone. */
 async function silentNetwork(to: URL) {
   const pairs: (readonly [Socket, Socket])[] = []

@@ -44,6 +44,13 @@ interface Pool {
 const isPool = (client: object): client is Pool => 'totalCount' in client && 'connect' in client
 
 /**
+ * Pools only. A wrapper may choose its database by who calls it (`AsyncLocalStorage`), and on a single connection the caller may have begun
+ * a transaction by the time that the batch is sent.
+ */
+export const takesBatches = (client: PostgresClient): boolean =>
+  isPool(client) || ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
+
+/**
  * For records: each statement is a transaction of its own.
  *
  * @throws AlonceError `CONFIG_INVALID`

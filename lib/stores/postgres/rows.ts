@@ -1,8 +1,20 @@
-import { configInvalid } from '../../errors.ts'
+import { configInvalid, isAlonceError } from '../../errors.ts'
 import type { Interval } from '../../records/time.ts'
+import { systemDefer, systemRuntime } from '../../runtime.ts'
 import type { ListedRows, ListRows, NextRow, Row, Rows, RowsWithin, Seen, Swapped } from '../rows/rows.ts'
-import { type Answer, type Ask, askOf, askWithin, failure, notInTransaction, type PostgresClient, type Value } from './client.ts'
-import { purgeSeconds, type Statements, seen, statements } from './sql.ts'
+import { Batches } from './batches.ts'
+import {
+  type Answer,
+  type Ask,
+  askOf,
+  askWithin,
+  failure,
+  notInTransaction,
+  type PostgresClient,
+  takesBatches,
+  type Value,
+} from './client.ts'
+import { MAX_BATCHED_BODY, purgeSeconds, type Statements, seen, statements, type Write } from './sql.ts'
 
 export interface PostgresRowsOptions {
   readonly client: PostgresClient
@@ -16,16 +28,27 @@ export interface PostgresRowsOptions {
  * @throws AlonceError `CONFIG_INVALID`
  */
 export const postgresRows = (options: PostgresRowsOptions): Rows =>
-  new PostgresRows(askOf(options.client), statements(options.table ?? 'alonce'))
+  new PostgresRows(options.client, statements(options.table ?? 'alonce'))
+
+interface Swap {
+  readonly key: string
+  readonly values: Value[]
+}
 
 class PostgresRows implements Rows {
   readonly name = 'postgres'
   readonly #ask: Ask
   readonly #sql: Statements
+  readonly #batches: { readonly [kind in Write]: Batches<Swap, Answer | undefined> } | undefined
+  /** The last request failed. All of the pool's connections may be dead then, and batches would find them out one by one. */
+  #isFailing = false
 
-  constructor(ask: Ask, sql: Statements) {
-    this.#ask = ask
+  constructor(client: PostgresClient, sql: Statements) {
+    this.#ask = askOf(client)
     this.#sql = sql
+    // Apart: an insert may have to wait, and must not keep the rows of updates locked meanwhile.
+    const of = (kind: Write) => new Batches((swaps: readonly Swap[]) => this.#write(kind, swaps), systemDefer())
+    this.#batches = takesBatches(client) ? { insert: of('insert'), update: of('update') } : undefined
   }
 
   async load(key: string): Promise<Seen> {
@@ -35,13 +58,26 @@ class PostgresRows implements Rows {
 
   async swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
     const values = [key, next.version, next.body, purgeSeconds(next.purgeAtMs), next.untilMs]
-    const [answer] = await (version === undefined
-      ? this.#all(this.#sql.insert, values)
-      : this.#all(this.#sql.update, [...values, version]))
+    if (version !== undefined) values.push(version)
+    const kind = version === undefined ? 'insert' : 'update'
+    const batches = next.body.length <= MAX_BATCHED_BODY ? this.#batches?.[kind] : undefined
+    const answer = (batches && (await batches.add({ key, values }))) ?? (await this.#all(this.#sql[kind], values))[0]
     const there = seen(answer, next)
     if (there.row === next) return { now: there.now, row: next, applied: true }
-    // The answer shows the table as it was when the statement began. Who was faster than we are is seen by another look only.
-    return { ...(there.row?.version === version ? await this.load(key) : there), applied: false }
+    // The answer shows the table as it was when the statement began, and a batch's has no large rows. Another look shows the rest.
+    return { ...(there.row && there.row.version !== version ? there : await this.load(key)), applied: false }
+  }
+
+  /** No answers: nothing was written, and each is to be sent alone. */
+  async #write(kind: Write, swaps: readonly Swap[]): Promise<readonly (Answer | undefined)[]> {
+    if (swaps.length === 1 || this.#isFailing) return []
+    try {
+      return await this.#all(this.#sql.batch(kind, swaps.length), ([] as Value[]).concat(...swaps.map(({ values }) => values)))
+    } catch (error) {
+      // One row may be the reason, and would spoil each batch that it is tried in.
+      if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied === false) return []
+      throw error
+    }
   }
 
   async purge(most: number): Promise<number> {
@@ -64,8 +100,15 @@ class PostgresRows implements Rows {
 
   async #all(text: string, values: Value[]): Promise<readonly Answer[]> {
     try {
-      return await this.#ask(text, values)
+      const tag = systemRuntime.random.id()
+      const answers = await this.#ask(text, [...values, tag])
+      // When a pooler loses an answer, a client that pipelines takes the next for it: somebody else's "written" would be our grant.
+      if (answers[0]?.['tag'] !== tag)
+        throw new Error('This is the answer to another request. Turn off pipelining: max_pipeline: 1')
+      this.#isFailing = false
+      return answers
     } catch (error) {
+      this.#isFailing = true
       throw failure(error)
     }
   }

@@ -25,7 +25,8 @@ function quoted(table: string): string {
 }
 
 type Name = 'load' | 'insert' | 'update' | 'purge' | 'list' | 'share' | 'lock' | 'write' | 'same' | 'level' | 'spoil' | 'ending'
-export type Statements = { readonly [name in Name]: string }
+export type Write = 'insert' | 'update'
+export type Statements = { readonly [name in Name]: string } & { batch(kind: Write, count: number): string }
 
 /** Version, end and body in one text: clients take longer over each column than over the rest of an answer. */
 const ROW = `r.version || ' ' || coalesce((extract(epoch FROM r.purge_at) * 1000)::text, '') || ' ' || r.body`
@@ -38,6 +39,15 @@ const REPLICA = 'replica'
 /** In place of a row: the connection has a transaction open that has written something. Whoever answers so has written nothing. */
 const OPEN = 'open'
 
+/** Outside of the caller's transactions, the last value of a statement names the request, and comes back with the answer. */
+const tag = (place: number): string => `$${place}::text AS tag`
+
+// Asked before our own write begins: that gives the transaction a number, too.
+const WRITER = 'writer AS MATERIALIZED (SELECT pg_current_xact_id_if_assigned() AS id)'
+const IS_FREE = '(SELECT id FROM writer) IS NULL'
+const answer = (isWritten: string, row: string): string =>
+  `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN ${isWritten} THEN 'written' WHEN ${IS_FREE} THEN ${row} ELSE '${OPEN}' END) AS seen`
+
 /**
  * Nothing here waits for a transaction of somebody else's that has changed the row and is still open: the connection would be missing to
  * others meanwhile. What is locked is skipped, and a row that is there is not inserted against.
@@ -45,32 +55,30 @@ const OPEN = 'open'
 export function statements(name: string): Statements {
   const table = quoted(name)
   const row = `(SELECT ${ROW} FROM ${table} r WHERE r.key = $1)`
-  // Asked before our own write begins: that gives the transaction a number, too.
-  const writer = 'writer AS MATERIALIZED (SELECT pg_current_xact_id_if_assigned() AS id)'
-  const isFree = '(SELECT id FROM writer) IS NULL'
   const isInTime = `${NOW_MS} <= $5::bigint`
-  const answer = `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN EXISTS (SELECT FROM done) THEN 'written'
-      WHEN ${isFree} THEN ${row} ELSE '${OPEN}' END) AS seen`
+  const outcome = answer('EXISTS (SELECT FROM done)', row)
   const locked = `SELECT ${SEEN}, pg_current_xact_id()::text AS id FROM ${table} r WHERE r.key = $1`
+  const batches: { [kind in Write]: string[] } = { insert: [], update: [] }
   return {
+    batch: (kind, count) => (batches[kind][count] ??= batch(table, kind, count)),
     load: `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
-      WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${row} ELSE '${OPEN}' END) AS seen`,
-    insert: `WITH ${writer}, done AS (
+      WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${row} ELSE '${OPEN}' END) AS seen, ${tag(2)}`,
+    insert: `WITH ${WRITER}, done AS (
         INSERT INTO ${table} (key, version, body, purge_at) SELECT $1::text, $2::bigint, $3::text, to_timestamp($4::float8)
-        WHERE ${isFree} AND ${isInTime} AND NOT EXISTS (SELECT FROM ${table} WHERE key = $1)
+        WHERE ${IS_FREE} AND ${isInTime} AND NOT EXISTS (SELECT FROM ${table} WHERE key = $1)
         ON CONFLICT (key) DO NOTHING RETURNING 1
-      ) ${answer}`,
-    update: `WITH ${writer}, free AS (
-        SELECT key FROM ${table} WHERE ${isFree} AND ${isInTime} AND key = $1 AND version = $6::bigint FOR UPDATE SKIP LOCKED
+      ) ${outcome}, ${tag(6)}`,
+    update: `WITH ${WRITER}, free AS (
+        SELECT key FROM ${table} WHERE ${IS_FREE} AND ${isInTime} AND key = $1 AND version = $6::bigint FOR UPDATE SKIP LOCKED
       ), done AS (
         UPDATE ${table} t SET version = $2::bigint, body = $3::text, purge_at = to_timestamp($4::float8)
         FROM free WHERE t.key = free.key RETURNING 1
-      ) ${answer}`,
+      ) ${outcome}, ${tag(7)}`,
     // An array is computed once; a subquery may be run again for each row, and would then find others.
     purge: `WITH gone AS (DELETE FROM ${table} WHERE key = ANY (ARRAY(
         SELECT key FROM ${table} WHERE purge_at < statement_timestamp() LIMIT $1::int FOR UPDATE SKIP LOCKED
-      )) RETURNING 1) SELECT count(*)::text AS count FROM gone`,
-    list: `SELECT r.key AS key, ${SEEN} FROM (SELECT) AS one LEFT JOIN (
+      )) RETURNING 1) SELECT count(*)::text AS count, ${tag(2)} FROM gone`,
+    list: `SELECT r.key AS key, ${SEEN}, ${tag(4)} FROM (SELECT) AS one LEFT JOIN (
         SELECT * FROM ${table} WHERE key > $1 AND key LIKE $2 ORDER BY key LIMIT $3::int
       ) r ON true ORDER BY r.key`,
     // In a transaction of the caller's, whose number tells it from others.
@@ -85,8 +93,34 @@ export function statements(name: string): Statements {
     same: 'SELECT 1 AS same WHERE pg_current_xact_id()::text = $1::text',
     spoil: 'SELECT $1::text::int',
     // The writer first: if it was the transaction that was rolled back, then both were.
-    ending: `SELECT ${NOW_MS}::text AS seen, pg_xact_status($1::text::xid8) AS writer, pg_xact_status($2::text::xid8) AS whole`,
+    ending: `SELECT ${NOW_MS}::text AS seen, pg_xact_status($1::text::xid8) AS writer, pg_xact_status($2::text::xid8) AS whole, ${tag(3)}`,
   }
+}
+
+/** A longer body travels alone, in both directions: the others of a batch would wait for it. */
+export const MAX_BATCHED_BODY = 16_384
+
+/** `insert` or `update` for so many rows, with the same values for each. It answers for each, in their order. */
+function batch(table: string, kind: Write, count: number): string {
+  const types = ['text', 'bigint', 'text', 'float8', 'bigint', ...(kind === 'update' ? ['bigint'] : [])]
+  const values = Array.from(
+    { length: count },
+    (_, n) => `(${n},${types.map((type, at) => `$${n * types.length + at + 1}::${type}`)})`,
+  )
+  const isAllowed = `${IS_FREE} AND ${NOW_MS} <= a.until`
+  // Not NOT EXISTS: that becomes a join, which may change the order of the keys.
+  const insert = `asked (n, key, version, body, purge, until) AS (VALUES ${values}), done AS (
+      INSERT INTO ${table} (key, version, body, purge_at) SELECT key, version, body, to_timestamp(purge) FROM asked a
+      WHERE ${isAllowed} AND (SELECT 1 FROM ${table} t WHERE t.key = a.key) IS NULL
+      ON CONFLICT (key) DO NOTHING RETURNING key)`
+  const update = `asked (n, key, version, body, purge, until, expected) AS (VALUES ${values}), free AS (
+      SELECT a.* FROM asked a JOIN ${table} t ON t.key = a.key AND t.version = a.expected WHERE ${isAllowed} FOR UPDATE OF t SKIP LOCKED
+    ), done AS (
+      UPDATE ${table} t SET version = free.version, body = free.body, purge_at = to_timestamp(free.purge)
+      FROM free WHERE t.key = free.key RETURNING t.key)`
+  const row = `(SELECT ${ROW} FROM ${table} r WHERE r.key = a.key AND octet_length(r.body) <= ${MAX_BATCHED_BODY})`
+  return `WITH ${WRITER}, ${kind === 'insert' ? insert : update} ${answer('a.key IN (SELECT key FROM done)', row)},
+    ${tag(count * types.length + 1)} FROM asked a ORDER BY n`
 }
 
 /** `next`: the row that the statement was to write. It is the one in the answer if it was written. */

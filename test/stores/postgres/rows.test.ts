@@ -203,6 +203,16 @@ else
       await sql.end()
     })
 
+    test('V1 the answer to another request, as a pooler may hand it to a client that pipelines, is no answer', async () => {
+      const { name } = await open()
+      let first: Promise<pg.QueryResult> | undefined
+      const rows = postgresRows({ client: { query: (text, values) => (first ??= pool.query(text, values)) }, table: name })
+      const swap = (version?: number) => rows.swap('k', version, { ...row(1), untilMs: EVER })
+      expect(await swap()).toMatchObject({ applied: true })
+      for (const request of [swap, () => swap(7), () => rows.load('k')])
+        await expect(request()).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
+    })
+
     test('of twenty who insert at once one succeeds, and the others see its row', async () => {
       const { rows } = await open()
       const nowMs = Date.now()
