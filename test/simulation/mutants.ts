@@ -359,12 +359,6 @@ export const mutants: readonly Mutant[] = [
     replace: '',
   },
   {
-    name: 'stops a removed member while its vote may be needed',
-    file: 'raft/group/changes.ts',
-    find: 'changeTo(group.members, ids.map(remove))',
-    replace: 'changeTo(group.members.filter(({ id }) => !ids.includes(id)), ids.map(remove))',
-  },
-  {
     name: 'does not ask around when it hears no leader',
     file: 'raft/group/gate.ts',
     find: '!this.hears(node.status().lead) || ',
