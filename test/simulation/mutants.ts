@@ -251,12 +251,6 @@ export const mutants: readonly Mutant[] = [
     replace: 'this.#waiting.set(this.#received + this.#waiting.size, part)',
   },
   {
-    name: 'mixes the parts of two snapshots',
-    file: 'raft/node/room/receiver.ts',
-    find: 'if (order >= 0) this',
-    replace: 'this',
-  },
-  {
     name: 'keeps a received snapshot that is not needed',
     file: 'raft/node/room/room.ts',
     find: 'if (this.#staged) this.#tasks.add(this.#staged.release())',

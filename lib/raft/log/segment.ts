@@ -237,12 +237,15 @@ export async function beginSegment(disk: Disk, segment: NewSegment, file: DiskFi
   const { identity, sequence, previousLink, nextIndex, hardState } = segment
   const sectors = (await file.size()) / SECTOR
   const header = encodeSegmentHeader(identity, { sequence, previousLink, nextIndex, hardState, sectors })
+  let name = temporary(segmentName(sequence))
   try {
     await file.writeDurably(0, header.bytes)
-    await disk.rename(temporary(segmentName(sequence)), segmentName(sequence))
+    await disk.rename(name, segmentName(sequence))
+    name = segmentName(sequence)
     await disk.syncDirectory()
   } catch (error) {
     await file.close()
+    await disk.remove(name).catch(() => undefined) // it has no batch, and the next attempt needs its room
     throw error
   }
   return { file, sequence, sectors, seed: header.seed, link: header.seed, sector: 1 }

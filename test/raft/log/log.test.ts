@@ -325,6 +325,16 @@ describe('a disk that fails', () => {
     expect(digests(await reopened(disk))).toEqual(entries(1, 16).map(digest))
   })
 
+  test('R9 a new segment whose directory could not be opened does not take the room of the next attempt', async () => {
+    const disk = new SimulatedDisk({ capacityBytes: 2 * 8192 })
+    const log = await open(disk)
+    for (const each of entries(1, 15)) await log.append({ entries: [each] })
+    disk.fail({ operation: 'syncDirectory', code: 'EMFILE' })
+    expect(await outcome(log.append({ entries: [entry(16)] }))).toBe('LOG_FULL')
+    await log.append({ entries: [entry(16)] })
+    expect(digests(await reopened(disk))).toEqual(entries(1, 16).map(digest))
+  })
+
   test.each(['rename', 'syncDirectory'] as const)('ENOSPC at a snapshot’s %s: nothing of it is left', async (operation) => {
     const disk = new SimulatedDisk()
     const log = await open(disk)

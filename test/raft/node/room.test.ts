@@ -58,8 +58,10 @@ describe('a shortage', () => {
     expect(await load(cluster, 100)).toBeLessThan(100)
     expect(await read(cluster)).toBe('ready')
     expect(observer.full).toHaveBeenCalledExactlyOnceWith(true, 0, 'open-files')
+    await cluster.run(3000)
     disk.lacksDescriptors = false
     await cluster.run(200)
+    expect(cluster.node(1).durable.snapshot()?.index).toBeGreaterThan(1)
     expect(await load(cluster, 100)).toBe(100)
   })
 

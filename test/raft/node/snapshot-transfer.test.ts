@@ -116,7 +116,8 @@ describe('a snapshot transfer', () => {
     await given.begin()
     await given.deliver(0)
     expect(given.positions).toEqual([0, 1, 2, 0, 1, 2])
-    await given.deliver(3, 4, 0, 5, 6, 7)
+    given.parts[2] = { ...(given.parts[2] as SnapshotPart), data: bytes('xx') }
+    await given.deliver(3, 4, 0, 2, 5, 6, 7)
     expect(given.journal).toEqual(['aabbccdd', 'delivered'])
   })
 })

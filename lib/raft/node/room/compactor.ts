@@ -1,6 +1,6 @@
 import { encodeConfiguration } from '../../core/configuration.ts'
 import type { LogIndex, Term } from '../../core/entry.ts'
-import { ignoreShortage } from '../../log/failure.ts'
+import { isLogFailure } from '../../log/failure.ts'
 import type { RaftLog } from '../../log/log.ts'
 import type { Applier } from '../applier.ts'
 import type { NodeObserver } from '../ports.ts'
@@ -21,8 +21,8 @@ export interface CompactorPorts {
   readonly failed: (error: unknown) => void
 }
 
-/** Replaying a byte of the log takes about this many times as long as restoring one. So neither dominates a start. */
-const REPLAY_COST = 16
+/** Replaying a byte of the log takes up to this many times as long as restoring one. So neither dominates a start. */
+const REPLAY_COST = 32
 /** A snapshot that does not fit costs as much as one that does, so the pause doubles, this often. */
 const MAX_DOUBLINGS = 6
 
@@ -112,7 +112,8 @@ export class Compactor {
 
   #pause(error: unknown): void {
     if (error instanceof Abandoned) return
-    ignoreShortage(error)
-    this.#pauseTicks = this.#ports.settings.roomRetryTicks * 2 ** Math.min(this.#failures++, MAX_DOUBLINGS)
+    if (!isLogFailure(error, 'LOG_FULL')) throw error
+    const doublings = error.shortage === 'room' ? Math.min(this.#failures++, MAX_DOUBLINGS) : 0
+    this.#pauseTicks = this.#ports.settings.roomRetryTicks * 2 ** doublings
   }
 }

@@ -1,6 +1,6 @@
 /** Sizes of entries are those of `RetainedEntries`: the data, and 512 bytes for each. */
 export interface RoomSettings {
-  /** A snapshot is taken after this many bytes of entries, or after a 16th of the last snapshot's size if that is more. */
+  /** A snapshot is taken after this many bytes of entries, or after a 32nd of the last snapshot's size if that is more. */
   readonly snapshotAfterBytes: number
   /** Bytes of entries that are kept before a snapshot, for followers that are a little behind. */
   readonly keepBytes: number
@@ -19,8 +19,8 @@ export interface RoomSettings {
 const MIB = 1024 * 1024
 
 export const ROOM_DEFAULTS: RoomSettings = {
-  // About 100,000 commands, which a start replays in half a second.
-  snapshotAfterBytes: 8 * MIB,
+  // About 100,000 commands, which a start replays in well under a second.
+  snapshotAfterBytes: 6 * MIB,
   keepBytes: 4 * MIB,
   maxKeepBytes: 256 * MIB,
   roomRetryTicks: 10,
