@@ -391,7 +391,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'relies on a last write that only the kernel held',
     file: 'raft/log/recovery.ts',
-    find: '  if (end.lastFrame) await file.writeDurably(end.lastFrame.sector * SECTOR, end.lastFrame.bytes)\n  await zeroSectors(file, end.sector, last.header.sectors - end.sector)\n  await file.sync()',
+    find: '  if (end.lastFrame) await file.writeDurably(end.lastFrame.sector * SECTOR, end.lastFrame.bytes)\n    await zeroSectors(file, end.sector, last.header.sectors - end.sector)\n    await file.sync()',
     replace: '  await zeroSectors(file, end.sector, last.header.sectors - end.sector)',
   },
   {
