@@ -43,7 +43,7 @@ export interface ErrorDetails {
   readonly cause?: unknown
   /** When it is worth trying again, in milliseconds from now. */
   readonly retryAfterMs?: number | undefined
-  /** The lock's name or the record's key (hashed for operations). */
+  /** The lock's name or the record's key (hashed for operations). With `STORE_UNAVAILABLE`: the store answers, but others are in the way. */
   readonly key?: string | undefined
   /** The label of the holder. */
   readonly holder?: string | undefined

@@ -123,7 +123,7 @@ async function send(call: Call, { timing, sentAt, isRefused }: Sending): Promise
       await giveBack(call, { owner, unanswered: decided.crashed !== undefined, pending: isPending })
     if (decided !== undefined || !isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
     if (error.maybeApplied !== false) await giveBack(call, { owner, unanswered: true })
-    if (isRefused || limit.isOver(readClock(store.runtime.clock))) throw error
+    if (isRefused || error.key || limit.isOver(readClock(store.runtime.clock))) throw error
     return { kind: 'unavailable', error, timing }
   }
 }

@@ -68,7 +68,7 @@ export async function enter<A extends readonly unknown[]>(
     return { as: 'skipped' }
   } catch (error) {
     const isOver = requests[0].limit.isOver(readClock(settings.store.runtime.clock))
-    if (isOver || settings.onStoreUnavailable === 'reject' || !isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
+    if (isOver || settings.onStoreUnavailable === 'reject' || !isAlonceError(error, 'STORE_UNAVAILABLE') || error.key) throw error
     report(requests[0], 'run-unprotected', { code: error.code, reason: error.code })
     return { as: 'unprotected' }
   }

@@ -21,7 +21,7 @@ async function duplicate(world: World, carry: (bytes: number) => unknown, more: 
     return rows.swap(key, version, next)
   }
   const runtime = world.client()
-  const store = rowStore({ name: 'rows', load: (key) => rows.load(key), swap }, { runtime })
+  const store = rowStore({ name: 'rows', load: (key) => rows.load(key), swap }, { runtime, requestTimeoutMs: 100 })
   expect(await world.run(withIdempotency({ ...options(store), ...more }, () => invoice))).toBe(invoice)
   if ('context' in more) runtime.freeze()
   await world.advance(120_000)
@@ -43,6 +43,12 @@ test('I26 nor does one that the server refuses for its size', async () => {
     if (bytes > 100_000) throw unanswered('rows', new Error('ERR max request size exceeded'), false)
   })
   expect(told).toMatchObject({ error: { code: 'RESULT_TOO_LARGE' } })
+})
+
+test('I26 a large result gets the time that it takes at 4 Mbit/s', async () => {
+  const world = new World()
+  const { timer } = world.client()
+  expect(await duplicate(world, (bytes) => sleep(timer, bytes / 500))).toEqual({ value: invoice })
 })
 
 test.each([5000, 30_000])('I40 a large result outlasts an outage of %d ms', async (ms) => {

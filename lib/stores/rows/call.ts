@@ -18,6 +18,9 @@ type Timed = Pick<Seen, 'now'>
 
 /** A timer that comes later than this was held up by the process itself. The answer may be there already. */
 const HELD_UP_MS = 100
+const LARGE_CHARS = 65_536
+/** The slowest line that large results are sent over: 4 Mbit/s. */
+const MIN_CHARS_PER_MS = 500
 
 /** For people who read no causes. Only the code: the message of a client may name hosts and users. */
 function codeOf(error: unknown): string {
@@ -31,7 +34,10 @@ export class RowsCall {
   readonly #call: Call
   #firstSentAtMs: number | undefined
   #sentAtMs = 0
+  /** What a large row may take on a slow line. */
+  #transferMs = 0
   #cause: unknown
+  #contendedKey: string | undefined
   /** The last word: who asks again hears the same. */
   #failure: AlonceError | undefined
 
@@ -45,6 +51,14 @@ export class RowsCall {
   goOn(): this {
     this.#call.readClock()
     return this
+  }
+
+  /** Waits for its turn as long as its time lasts, and gets that time back if the line has moved. @throws AlonceError `STORE_UNAVAILABLE` */
+  async standInLine(turn: Promise<void>, hasMoved: () => boolean): Promise<void> {
+    const leftMs = this.#call.remainingMs
+    await this.#call.wait(leftMs, turn)
+    if (hasMoved()) this.#call.extend(leftMs - this.#call.remainingMs)
+    if (this.#call.remainingMs <= 0) await this.retryAfter(0, new Error('All connections were busy'), true)
   }
 
   /** How long ago the database told its time, in milliseconds. */
@@ -67,6 +81,10 @@ export class RowsCall {
   }
 
   async swap(key: string, version: number | undefined, next: Row): Promise<Swapped> {
+    if (this.#transferMs === 0 && next.body.length > LARGE_CHARS) {
+      this.#transferMs = next.body.length / MIN_CHARS_PER_MS
+      this.#call.extend(this.#transferMs)
+    }
     try {
       const { latest } = this.#connection.clock.read(this.#call.at)
       // A request that is answered in time is never too late, even if the clocks drift.
@@ -86,6 +104,12 @@ export class RowsCall {
     this.#firstSentAtMs ??= this.#sentAtMs
   }
 
+  /** As `retryAfter`, where the database answers and others are at work on the row: whatever follows is no outage. */
+  giveWay(key: string, ms: number): Promise<void> {
+    this.#contendedKey = key
+    return this.retryAfter(ms)
+  }
+
   /** Waits before another try. @throws AlonceError `STORE_UNAVAILABLE` if the time does not last until then, or this was the last */
   async retryAfter(ms: number, cause?: unknown, isLast = false): Promise<void> {
     this.#cause = cause ?? this.#cause
@@ -95,7 +119,11 @@ export class RowsCall {
     const message = this.#cause
       ? `${name} did not answer in time${codeOf(this.#cause)}. Try again later.`
       : `Others kept changing the record in ${name}, or an open transaction has locked it. Try again later.`
-    this.#failure ??= new AlonceError('STORE_UNAVAILABLE', message, { cause: this.#cause, maybeApplied: this.#call.resent })
+    this.#failure ??= new AlonceError('STORE_UNAVAILABLE', message, {
+      cause: this.#cause,
+      key: this.#contendedKey,
+      maybeApplied: this.#call.resent,
+    })
     throw this.#failure
   }
 
@@ -112,7 +140,7 @@ export class RowsCall {
 
   /** How long the next request may take. */
   get #patienceMs(): number {
-    return Math.max(1, Math.min(this.#connection.requestTimeoutMs, this.#call.remainingMs))
+    return Math.max(1, Math.min(this.#connection.requestTimeoutMs + this.#transferMs, this.#call.remainingMs))
   }
 
   /** Who does not wait for an answer any more does not know whether the request will be applied. */

@@ -8,6 +8,7 @@ import { type CallOptions, callSettings } from '../call-options.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
 import { type Connection, RowsCall } from './call.ts'
+import { Line } from './line.ts'
 import { recordOf, rowOf } from './record-text.ts'
 import type { Rows } from './rows.ts'
 import { Turns } from './turns.ts'
@@ -52,6 +53,7 @@ class RowStore implements Store {
   readonly within: Store['within']
   readonly #connection: Connection
   readonly #turns: Turns
+  readonly #line = new Line()
   /** The records as this process saw them last: its next command most likely finds them so. Without results, which are large. */
   readonly #seen = new Map<RecordKey, AlonceRecord>()
 
@@ -78,6 +80,10 @@ class RowStore implements Store {
 
   async read(key: RecordKey, options: SendOptions = {}): Promise<AlonceRecord | undefined> {
     const call = new RowsCall(this.#connection, options)
+    return this.#line.take(call, () => this.#read(key, call))
+  }
+
+  async #read(key: RecordKey, call: RowsCall): Promise<AlonceRecord | undefined> {
     for (let failures = 1; ; failures++) {
       try {
         return await this.#look(key, call)
@@ -89,7 +95,10 @@ class RowStore implements Store {
 
   execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
     const call = new RowsCall(this.#connection, options)
-    return this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call)) as Promise<ReplyTo<C>>
+    const run = (): Promise<Reply> =>
+      this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call))
+    // What has begun goes first: its lease is running.
+    return (OPENING.has(command.type) ? this.#line.take(call, run) : run()) as Promise<ReplyTo<C>>
   }
 
   async #run(command: Command, call: RowsCall): Promise<Reply> {
@@ -109,7 +118,7 @@ class RowStore implements Store {
           known = { record: this.#remember(key, recordOf(answer.row, key)), isFresh: true }
           // In a crowd one wins each round. Who pauses lets the others finish, and must look again: what it knows is old by then.
           if (++refusals <= 2) continue
-          await call.retryAfter(backOffMs(this.runtime.random, refusals - 2, CROWD_MS))
+          await call.giveWay(key, backOffMs(this.runtime.random, refusals - 2, CROWD_MS))
         } else if (known.isFresh) return extendedForGood(record, command) ?? reply
         known = undefined
       } catch (error) {

@@ -1,0 +1,49 @@
+import type { RowsCall } from './call.ts'
+
+/** A pool of ten connections serves so many well within the time of one request. */
+const MAX_AT_ONCE = 100
+
+/**
+ * New work waits here while the database is busy. In the client's own line its time would run out, and what is sent again would make that
+ * line longer: a burst of calls would look like an outage.
+ */
+export class Line {
+  readonly #waiting = new Set<() => void>()
+  #free = MAX_AT_ONCE
+  #served = 0
+
+  /** @throws AlonceError `STORE_UNAVAILABLE` when those in front are not served either, or the caller's own time is over */
+  async take<T>(call: RowsCall, work: () => Promise<T>): Promise<T> {
+    if (this.#free > 0) this.#free--
+    else await this.#wait(call)
+    try {
+      const result = await work()
+      this.#served++
+      return result
+    } finally {
+      this.#passOn()
+    }
+  }
+
+  async #wait(call: RowsCall): Promise<void> {
+    const { promise: turn, resolve } = Promise.withResolvers<void>()
+    this.#waiting.add(resolve)
+    try {
+      while (this.#waiting.has(resolve)) {
+        const served = this.#served
+        await call.standInLine(turn, () => this.#served > served)
+      }
+    } catch (error) {
+      if (!this.#waiting.delete(resolve)) this.#passOn()
+      throw error
+    }
+  }
+
+  #passOn(): void {
+    const [next] = this.#waiting
+    if (next) {
+      this.#waiting.delete(next)
+      next()
+    } else this.#free++
+  }
+}

@@ -1,0 +1,59 @@
+import { acquireLock, withIdempotency, withLock } from 'alonce'
+import { type Rows, rowStore } from 'alonce/rows'
+import { expect, test } from 'vitest'
+import { sleep } from '../../lib/runtime.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
+import { World } from '../support/world.ts'
+
+/** Behind one connection, which serves a request in `ms`, and keeps the others in line whether or not anybody waits for them. */
+function setUp(ms: number) {
+  const world = new World()
+  const runtime = world.client()
+  const rows = new MemoryRows(() => world.now)
+  let line = Promise.resolve()
+  const served = () => {
+    line = line.then(() => sleep(runtime.timer, ms))
+    return line
+  }
+  const pooled: Rows = {
+    name: 'rows',
+    load: (key) => served().then(() => rows.load(key)),
+    swap: (...swap) => served().then(() => rows.swap(...swap)),
+  }
+  return { world, options: { store: rowStore(pooled, { runtime }), operation: 'charge', onEvent: () => undefined } }
+}
+
+test('I55 1,200 calls at once: time in line for a connection is no outage, and nobody runs unprotected', async () => {
+  const { world, options } = setUp(4)
+  let charges = 0
+  const calls = Array.from({ length: 1200 }, (_, index) =>
+    withIdempotency({ ...options, key: index % 600, onStoreUnavailable: 'run-unprotected' }, () => ++charges),
+  )
+  await world.run(Promise.all(calls))
+  expect(charges).toBe(600)
+})
+
+test('I33 when the database is away, those in line hear it as soon as the others', async () => {
+  const { world, options } = setUp(1e9)
+  const since = world.now
+  const calls = Array.from({ length: 300 }, (_, key) => withIdempotency({ ...options, key }, () => 0).catch(({ code }) => code))
+  expect(new Set(await world.run(Promise.all(calls)))).toEqual(new Set(['STORE_UNAVAILABLE']))
+  expect(world.now - since).toBeLessThan(4000)
+})
+
+test('L26 I34 a row that an open transaction has locked beyond its lease is no outage: nobody runs beside it', async () => {
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  const runtime = world.client()
+  const first = { store: rowStore(rows, { runtime }), key: 'k' }
+  void withIdempotency({ ...first, operation: 'charge' }, () => new Promise(() => undefined))
+  await world.run(acquireLock(first))
+  runtime.freeze()
+  await world.advance(120_000)
+  const swap: Rows['swap'] = async (key) => ({ ...(await rows.load(key)), applied: false })
+  const store = rowStore({ name: 'rows', load: (key) => rows.load(key), swap }, { runtime: world.client() })
+  const second = { store, key: 'k', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  const calls = [withLock(second, () => 'ran'), withIdempotency({ ...second, operation: 'charge' }, () => 'ran')]
+  const told = await world.run(Promise.all(calls.map((call) => call.catch(({ code }) => code))))
+  expect(told).toEqual(['STORE_UNAVAILABLE', 'STORE_UNAVAILABLE'])
+})
