@@ -8,9 +8,10 @@ import { type CliHost, STATUS, UsageError } from './host.ts'
 import { breakLock, forgetOperation, raiseFences, retryOperation, settleOperation } from './interventions.ts'
 import { recordKeyOf } from './key-arguments.ts'
 import { ls } from './ls.ts'
+import { addMembers, addServer } from './raft/commands.ts'
 import { STATES } from './record-view.ts'
 import { run } from './run.ts'
-import { Session } from './session.ts'
+import { type ActionOf, Session } from './session.ts'
 
 const SECOND = 1000
 const DAY = 86_400 * SECOND
@@ -34,9 +35,6 @@ export async function alonce(args: readonly string[], host: CliHost): Promise<nu
   }
 }
 
-/** Makes a commander action of a function that returns an exit status. */
-type ActionOf = (command: (session: Session, parsed: Command) => Promise<number>) => (...given: unknown[]) => Promise<void>
-
 function programOf({ out, err, versions }: CliHost, json: boolean, action: ActionOf): Command {
   const program = new Command('alonce')
     .description('Show locks and operations, decide about stuck ones, run commands under a lock, and run a server.')
@@ -55,7 +53,7 @@ function programOf({ out, err, versions }: CliHost, json: boolean, action: Actio
       outputError: (text, write) => write(json ? errorLine('USAGE', text.replace(/^error: /, '').trim()) : text),
     })
     .exitOverride()
-  for (const add of [addLs, addGetAndWatch, addInterventions, addRun, addDoctor, addServer]) add(program, action)
+  for (const add of [addLs, addGetAndWatch, addInterventions, addRun, addDoctor, addServer, addMembers]) add(program, action)
   return program
 }
 
@@ -184,37 +182,17 @@ function addDoctor(program: Command, action: ActionOf): void {
     .action(action(purge))
 }
 
-function addServer(program: Command, action: ActionOf): void {
-  const local = () => import('./raft/serve.ts')
-  const remote = () => import('./raft/remote.ts')
-  const withFolder = (command: Command): Command =>
-    command
-      .option('--data <folder>', 'where the records are (default: $ALONCE_DATA, or ./alonce-data)')
-      .option('--name <name>', 'who this member is, for good (default: $ALONCE_NAME, or the host’s name)')
-  withFolder(program.command('serve'))
-    .description('run a server that keeps locks and operations on this machine’s disk')
-    .option('--listen <address>', 'beyond loopback it needs $ALONCE_SECRET (default: $ALONCE_LISTEN, or 127.0.0.1:7420)')
-    .option('--insecure', 'listen beyond loopback without a secret')
-    .action(action(async (session, parsed) => (await local()).serve(session, parsed.opts())))
-  program
-    .command('status')
-    .description('show how a server is, and end with status 1 if something is wrong')
-    .action(action(async (session) => (await remote()).status(session)))
-  program
-    .command('backup <file>')
-    .description('save the records of a running server')
-    .action(action(async (session, parsed) => (await remote()).backup(session, parsed.processedArgs[0] as string)))
-  withFolder(program.command('restore <file>'))
-    .description('found a new cluster in an empty folder, with the records of a backup')
-    .action(action(async (session, parsed) => (await local()).restore(session, parsed.processedArgs[0] as string, parsed.opts())))
-}
-
 /** The library's errors name its options. People at a terminal have flags. */
 const FLAGS: { readonly [option: string]: string } = {
   url: '--store',
   servers: '--store',
   data: '--data',
   name: '--name',
+  address: '--address',
+  members: '--members',
+  join: '--join',
+  tls: '--tls-cert, --tls-key, --tls-ca',
+  electionTimeoutMs: '--election-timeout-ms',
   listen: '--listen',
   insecure: '--insecure',
   secret: 'ALONCE_SECRET',

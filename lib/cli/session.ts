@@ -1,3 +1,4 @@
+import type { Command } from 'commander'
 import { configInvalid } from '../errors.ts'
 import type { RecordKey } from '../records/record.ts'
 import { type Address, addressOf, type RaftAddress } from '../stores/address.ts'
@@ -54,6 +55,14 @@ export class Session {
   /** Prints a remark to standard error, so that a pipe gets only the result. */
   note(text: string): void {
     this.host.err.write(`alonce: ${printable(text)}\n`)
+  }
+
+  /** Asks, and says so if the answer is no. @throws UsageError without a terminal */
+  async confirm(question: string): Promise<boolean> {
+    if (!this.host.ask) throw new UsageError('There is no terminal to confirm it. Add --yes.')
+    const isYes = /^y(es)?$/i.test((await this.host.ask(`${question} [y/N] `)).trim())
+    if (!isYes) this.note('Nothing was changed.')
+    return isYes
   }
 
   /** A line of a server's log. */
@@ -117,9 +126,13 @@ export class Session {
 
   /** The server that a command is for: by default the one that `alonce serve` starts in this environment. */
   serverAddress(): RaftAddress {
-    const { ALONCE_LISTEN, ALONCE_SECRET } = this.host.env
-    const address = addressOf(this.#url ?? `raft://${ALONCE_LISTEN || '127.0.0.1'}`)
-    if (address.kind === 'raft') return { ...address, secret: address.secret ?? (ALONCE_SECRET || undefined) }
+    const { ALONCE_ADDRESS, ALONCE_MEMBERS, ALONCE_LISTEN, ALONCE_SECRET, ALONCE_TLS_CA } = this.host.env
+    const own = ALONCE_ADDRESS || ALONCE_MEMBERS || ALONCE_LISTEN || '127.0.0.1'
+    const address = addressOf(this.#url ?? `${ALONCE_TLS_CA ? 'rafts' : 'raft'}://${own}`)
+    if (address.kind === 'raft') {
+      const { secret = ALONCE_SECRET || undefined, caFile = ALONCE_TLS_CA || undefined } = address
+      return { ...address, secret, caFile }
+    }
     throw new UsageError(`This command is for alonce serve, not for ${address.name}. Name the server: --store raft://host:7420`)
   }
 
@@ -162,3 +175,6 @@ export class Session {
     }
   }
 }
+
+/** Makes a commander action of a function that returns an exit status. */
+export type ActionOf = (command: (session: Session, parsed: Command) => Promise<number>) => (...given: unknown[]) => Promise<void>

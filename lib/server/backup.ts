@@ -20,6 +20,10 @@ export interface BackupHead {
 /** Everything that was acknowledged before the first bytes are asked for. Writes go on meanwhile. */
 export async function* backupOf(member: Member): AsyncGenerator<Uint8Array, void, void> {
   const { head, pieces } = await pointInTime(member)
+  yield* backupBytes(head, pieces)
+}
+
+export function* backupBytes(head: BackupHead, pieces: Iterable<Uint8Array>): Generator<Uint8Array, void, void> {
   const hash = createHash('sha256').update(MAGIC)
   const framed = (piece: Uint8Array): Uint8Array => {
     const bytes = Buffer.concat([Buffer.alloc(4), piece])
@@ -35,8 +39,8 @@ export async function* backupOf(member: Member): AsyncGenerator<Uint8Array, void
 function pointInTime({ node, machine }: Member): Promise<{ head: BackupHead; pieces: Iterable<Uint8Array> }> {
   return new Promise((resolve, reject) =>
     node.read((read) => {
-      if (read.outcome !== 'ready' || !read.time) return reject(failureError('The server', { outcome: 'not-leader' }, false))
-      const head = { clusterId: node.group.clusterId, index: read.index, timeMs: read.time.earliest }
+      if (read.outcome !== 'ready') return reject(failureError('The server', { outcome: 'not-leader' }, false))
+      const head = { clusterId: node.group.clusterId, index: read.index, timeMs: machine.timeMs }
       resolve({ head: { ...head, version: node.version, records: machine.size }, pieces: machine.snapshot() })
     }),
   )

@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream'
 import { type Frame, FrameReader, FrameWriter, MAX_ANSWER_BYTES, MAX_REQUEST_BYTES } from '../stores/raft/frames.ts'
-import { type Answer, OUTCOMES, REQUEST_KINDS, type RequestKind } from '../stores/raft/protocol.ts'
+import { type Answer, jsonBody, OUTCOMES, REQUEST_KINDS, type RequestKind, type ServerHello } from '../stores/raft/protocol.ts'
 import { bare } from './service.ts'
 
 export type Ask = (kind: RequestKind, body: Uint8Array, done: (answer: Answer) => void) => void
@@ -46,6 +46,10 @@ export class Connections {
     const kind = REQUEST_KINDS[code]
     if (kind) this.#ask(kind, body, done)
     else done(bare('unreadable'))
+  }
+
+  announce(hello: ServerHello): void {
+    for (const writer of this.#writers.values()) writer.write({ id: 0, code: 0, body: jsonBody(hello) })
   }
 
   /** A client that still waits for an answer connects anew, and sends its request again. */

@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { readFile } from 'node:fs/promises'
 import { Worker } from 'node:worker_threads'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { type RaftStore, raftStore } from '../stores/raft/store.ts'
@@ -13,12 +14,13 @@ export interface EmbeddedNode extends AsyncDisposable {
   /** Where this machine reaches it: `127.0.0.1:7420`. */
   readonly address: string
   readonly store: RaftStore
-  /** Answers what is under way, and frees port and folder. Until then the member keeps the process alive. */
+  /** Answers what is under way, hands its leadership over, and frees port and folder. Until then the member keeps the process alive. */
   stop(): Promise<void>
 }
 
 /**
- * Starts a server inside this process: the same as `alonce serve`. It resolves when the server answers.
+ * Starts a server inside this process: the same as `alonce serve`. It resolves when the server answers: at a first start with
+ * `members`, once all of them have been started.
  *
  * @example
  * const node = await startRaftNode({ data: './alonce-data' })
@@ -34,10 +36,18 @@ export async function startRaftNode(options: RaftNodeOptions = {}): Promise<Embe
   const report = (event: ServerEvent): void => void (async () => onEvent(event))().catch(() => warn(event))
   const start = worker ? startWorker : (await import('./server.ts')).startServer
   const { address, stop } = await start(settings, report)
-  return { address, store: raftStore({ servers: [address], secret: settings.clientSecret }), stop, [Symbol.asyncDispose]: stop }
+  const tls = settings.tls && { ca: await readFile(settings.tls.ca, 'utf8') }
+  return {
+    address,
+    store: raftStore({ servers: [address], secret: settings.clientSecret, tls }),
+    stop,
+    [Symbol.asyncDispose]: stop,
+  }
 }
 
-const warn = ({ message }: ServerEvent): void => process.emitWarning(message, { type: 'AlonceWarning', code: 'ALONCE_SERVER' })
+function warn({ event, message }: ServerEvent): void {
+  if (event !== 'leader') process.emitWarning(message, { type: 'AlonceWarning', code: 'ALONCE_SERVER' })
+}
 
 async function startWorker(
   settings: ServerSettings,

@@ -1,57 +1,72 @@
 import { once } from 'node:events'
-import { createServer, type IncomingMessage, STATUS_CODES } from 'node:http'
+import { createServer, type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from 'node:http'
+import { Server as SecureServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { addressText, type HostAndPort } from '../stores/raft/endpoint.ts'
-import { CLUSTER_HEADER, CONNECT_PATH, PROTOCOL } from '../stores/raft/protocol.ts'
-import type { Connections } from './connections.ts'
+import { CONNECT_PATH, HELLO_HEADER, helloText, PROTOCOL } from '../stores/raft/protocol.ts'
 import { admit } from './http/access.ts'
 import { Problem, STATUSES, saidOf } from './http/problem.ts'
-import { route, type Site, say } from './http/router.ts'
+import { route, type Site } from './http/router.ts'
 import { listenError } from './mistakes.ts'
-
-export interface Served extends Site {
-  readonly clusterId: string
-  readonly connections: Connections
-}
+import type { TlsFiles } from './options.ts'
+import { PEER_PATH, PEER_PROTOCOL } from './peers/hello.ts'
 
 const MAX_CONNECTIONS = 10_000
-const LIMITS = { headersTimeout: 10_000, requestTimeout: 60_000, keepAliveTimeout: 75_000, connectionsCheckingInterval: 5000 }
+const OPTIONS = {
+  headersTimeout: 10_000,
+  requestTimeout: 60_000,
+  keepAliveTimeout: 75_000,
+  connectionsCheckingInterval: 5000,
+  keepAlive: true,
+  keepAliveInitialDelay: 30_000,
+}
+/** Everybody is asked for a certificate. Only members need one (`admit`). */
+const TLS = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: 10_000 }
 
-/** The server's one port. It is taken before the folder is touched, and answers 503 while there is nothing behind it. */
+/** The server's one port: for HTTP, and for the upgrades of the library and of other members. */
 export class Listener {
-  served: Served | undefined
-  readonly #http = createServer({ ...LIMITS, keepAlive: true, keepAliveInitialDelay: 30_000 }, (request, response) => {
-    if (this.served) void route(request, response, this.served)
-    else say(response, { status: 'unavailable', detail: 'The server is starting.', maybeApplied: false, retryAfterMs: 100 })
-  })
+  readonly #site: Site
+  readonly #http: Server | SecureServer
+  readonly #sockets = new Set<Duplex>()
 
-  /** @returns where this machine reaches it. @throws AlonceError */
-  async listen({ host, port }: HostAndPort): Promise<string> {
+  constructor(site: Site, pem: TlsFiles | undefined) {
+    const handle = (request: IncomingMessage, response: ServerResponse): void => void route(request, response, site)
+    this.#site = site
+    this.#http = pem ? new SecureServer({ ...OPTIONS, ...TLS, ...pem }, handle) : createServer(OPTIONS, handle)
     this.#http.maxConnections = MAX_CONNECTIONS
-    this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head))
+    this.#http.on('connection', (socket: Duplex) => this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket))))
+    this.#http.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
+      if (request.url === CONNECT_PATH || request.url === PEER_PATH) this.#upgrade(request, socket)
+      else this.#decline(request, socket, head)
+    })
+  }
+
+  /** @returns the port. @throws AlonceError */
+  async listen({ host, port }: HostAndPort): Promise<number> {
     await once(this.#http.listen(port, host), 'listening').catch((error) => {
       throw listenError(addressText({ host, port }), error)
     })
     // Too many open files: the next connection may succeed.
-    this.#http.on('error', (error) => this.served?.onError(error))
-    const bound = this.#http.address() as AddressInfo
-    return addressText({ host: { '0.0.0.0': '127.0.0.1', '::': '::1' }[bound.address] ?? bound.address, port: bound.port })
+    this.#http.on('error', (error) => this.#site.onError(error))
+    return (this.#http.address() as AddressInfo).port
   }
 
-  #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    if (request.url === CONNECT_PATH) this.#connect(request, socket)
-    else this.#decline(request, socket, head)
+  useCertificate(pem: TlsFiles): void {
+    if (this.#http instanceof SecureServer) this.#http.setSecureContext(pem)
   }
 
-  #connect(request: IncomingMessage, socket: Duplex): void {
+  #upgrade(request: IncomingMessage, socket: Duplex): void {
+    const isPeer = request.url === PEER_PATH
+    const protocol = isPeer ? PEER_PROTOCOL : PROTOCOL
     socket.on('error', () => socket.destroy())
     try {
-      if (!this.served) throw new Problem('unavailable')
-      admit(request, 'clients', this.served.settings)
-      if (request.headers.upgrade !== PROTOCOL) throw new Problem('wrong-protocol')
-      socket.write(headOf(101, ['connection: upgrade', `upgrade: ${PROTOCOL}`, `${CLUSTER_HEADER}: ${this.served.clusterId}`]))
-      this.served.connections.add(socket)
+      admit(request, isPeer ? 'members' : 'clients', this.#site.settings)
+      if (request.headers.upgrade !== protocol) throw new Problem('wrong-protocol')
+      const desk = this.#site.desk()
+      if (isPeer) this.#site.transport.accept(request, socket)
+      else desk.connections.add(socket)
+      socket.write(headOf(101, ['connection: upgrade', `upgrade: ${protocol}`, `${HELLO_HEADER}: ${helloText(desk.hello())}`]))
     } catch (error) {
       socket.end(headOf(STATUSES[saidOf(error).status][0], ['connection: close', 'content-length: 0']), () => socket.destroy())
     }
@@ -59,15 +74,15 @@ export class Listener {
 
   /** Java's client offers HTTP/2 with every request. It is read once more, without the offer. */
   #decline({ method, url, headers }: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const lines = Object.entries({ ...headers, connection: 'close' }).map(([name, value]) => `${name}: ${value}\r\n`)
+    const { upgrade: _, ...others } = headers
+    const lines = Object.entries({ ...others, connection: 'close' }).map(([name, value]) => `${name}: ${value}\r\n`)
     socket.unshift(Buffer.concat([Buffer.from(`${method} ${url} HTTP/1.1\r\n${lines.join('')}\r\n`, 'latin1'), head]))
-    this.#http.emit('connection', socket)
+    this.#http.emit(this.#http instanceof SecureServer ? 'secureConnection' : 'connection', socket)
   }
 
   async close(): Promise<void> {
     const closed = new Promise((resolve) => this.#http.close(resolve))
-    this.#http.closeAllConnections()
-    this.served?.connections.dropAll()
+    for (const socket of this.#sockets) socket.destroy()
     await closed
   }
 }

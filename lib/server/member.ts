@@ -1,28 +1,43 @@
 import { hostname } from 'node:os'
 import { nodeDisk } from '../raft/log/disk.ts'
 import { lockFolder } from '../raft/log/folder.ts'
-import { type MemberOptions, openMember } from '../raft/node/member.ts'
-import type { RaftNode } from '../raft/node/node.ts'
+import { type MemberNode, type MemberOptions, openMember } from '../raft/node/member.ts'
+import { nodeSettings } from '../raft/node/options.ts'
 import { systemLoop, systemRuntime } from '../runtime.ts'
 import { folderError } from './mistakes.ts'
+import type { ServerSettings } from './options.ts'
+import { refuseWrongFolder } from './peers/survey.ts'
+import type { Transport } from './peers/transport.ts'
 
 export interface OpenFolder {
-  readonly node: RaftNode
+  readonly node: MemberNode
   close(): Promise<void>
 }
 
-type Own = Pick<MemberOptions, 'name' | 'address' | 'machine' | 'founding' | 'observer'>
+type Own = Pick<MemberOptions, 'address' | 'machine' | 'founding' | 'observer' | 'onWaiting' | 'signal'>
 
-/** The engine on a real folder, with real clocks. @throws AlonceError */
-export async function openFolder(data: string, options: Own): Promise<OpenFolder> {
+/** Real time, and nobody to talk to. */
+export const OFFLINE: Pick<MemberOptions, 'loop' | 'clock' | 'random' | 'network'> = {
+  loop: systemLoop,
+  clock: systemRuntime.clock,
+  random: systemRuntime.random,
+  network: { send: () => undefined },
+}
+
+/** The engine on a real folder. @throws AlonceError */
+export async function openFolder(
+  { data, name, electionTimeoutMs }: ServerSettings,
+  options: Own,
+  transport?: Transport,
+): Promise<OpenFolder> {
   let lock: Awaited<ReturnType<typeof lockFolder>> | undefined
   try {
     const disk = await nodeDisk(data)
     lock = await lockFolder(data)
-    const { clock, random } = systemRuntime
-    // A member that is alone has nobody to send to.
-    const network = { send: () => undefined }
-    const node = await openMember({ ...options, defaultName: hostname(), disk, network, loop: systemLoop, clock, random })
+    if (transport) await refuseWrongFolder(disk, transport, { data, address: options.address })
+    const raft = { electionTicks: Math.ceil(electionTimeoutMs / nodeSettings({}).tickMs) }
+    const ports = { ...OFFLINE, disk, ...(transport && { network: transport, peers: transport }) }
+    const node = await openMember({ ...options, ...ports, name, defaultName: hostname(), raft })
     return { node, close: () => node.stop().finally(() => lock?.release()) }
   } catch (error) {
     await lock?.release()

@@ -29,6 +29,12 @@ export class Metrics {
     return [
       gauge('alonce_ready', '1 if the server grants locks.', Number(status.status === 'ready')),
       gauge('alonce_leader', '1 if this member leads.', Number(status.role === 'leader')),
+      gauge(
+        'alonce_members_silent',
+        'Members that do not answer this one.',
+        status.members.filter(({ silence }) => silence).length,
+      ),
+      gauge('alonce_certificate_end_seconds', 'Epoch time; 0 without TLS.', (status.certificateEndsAtMs ?? 0) / 1000),
       gauge('alonce_term', 'The term of Raft.', status.term),
       gauge('alonce_applied_index', 'The last entry of the log that is applied.', status.appliedIndex),
       gauge('alonce_records', 'Records of locks and operations.', status.records),

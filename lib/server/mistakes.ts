@@ -1,4 +1,5 @@
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
+import type { Hello } from '../raft/group/peers.ts'
 
 /** What an operator is told when something is wrong: what it is, and what to do. */
 
@@ -24,11 +25,49 @@ export function folderError(data: string, cause: unknown): AlonceError {
   return code === 'LOG_FAILED' ? unavailable(message) : new AlonceError('STORE_SCHEMA', message, { cause })
 }
 
-export const diskFull = (data: string, freeBytes: number, neededBytes: number): string =>
-  `No room in ${data} (${Math.floor(freeBytes / 1e6)} MB free, ${Math.ceil(neededBytes / 1e6)} needed). Reads go on, writes fail. It continues by itself when there is room.`
+export const diskFull = (
+  { data, freeBytes, neededBytes }: { data: string; freeBytes: number; neededBytes: number },
+  leader: string | undefined,
+): string =>
+  `No room in ${data} (${Math.floor(freeBytes / 1e6)} MB free, ${Math.ceil(neededBytes / 1e6)} needed). Reads go on, writes ${leader ? `go to ${leader}` : 'fail'}. It continues by itself when there is room.`
 
-export const paused = (ms: number): string =>
-  `This process was stopped for ${Math.round(ms / 1000)} s. Nothing is lost: the cluster's time stood still with it, so leases end that much later.`
+export const paused = (ms: number, leader: string | undefined): string =>
+  `This process was stopped for ${Math.round(ms / 1000)} s. ${leader ? `Leases went on by the cluster's time; ${leader} leads.` : 'Nothing is lost, and no lease has ended early.'}`
+
+export const twin = (data: string, { name, address }: Hello): string =>
+  `${data} belongs to member ${name}, and ${address} is running with it. Two copies of one member can lose data. Use an empty folder; alonce members replace ${name} if it is gone.`
+
+export const otherCluster = ({ address, group }: Hello, own: string): string =>
+  `${address} belongs to cluster ${group?.clusterId}, this folder to ${own}. Nothing was exchanged. To move this member there, start it with an empty "data".`
+
+export const otherMembers = (given: string, recorded: string): string =>
+  `This member was started with ${given}, and its cluster has ${recorded}. The cluster's list counts; alonce members changes it.`
+
+/** A member, as another sees it. */
+export interface MemberStatus {
+  readonly id: number
+  readonly name: string
+  readonly address: string
+  readonly voter: boolean
+  readonly leads: boolean
+  /** Entries that it lacks. Only the leader knows. */
+  readonly lag: number | undefined
+  /** `not answered since 14:02 (connection refused)`; `undefined` while it answers. */
+  readonly silence: string | undefined
+}
+
+export const silent = (members: readonly MemberStatus[]): string =>
+  members.flatMap(({ name, silence }) => (silence ? [`${name} has ${silence}`] : [])).join(', ')
+
+export function noLeader(members: readonly MemberStatus[]): string {
+  const voters = members.filter(({ voter }) => voter)
+  const answering = voters.filter(({ silence }) => !silence).length
+  const needed = Math.floor(voters.length / 2) + 1 - answering
+  if (voters.length === 0) return 'This member has not received the records yet.'
+  if (needed <= 0)
+    return 'No leader: an election is under way. If it lasts, disks are full, or too slow for the election timeout.'
+  return `No leader: ${answering} of ${voters.length} members answer${answering === 1 ? 's' : ''}; ${silent(voters)}. Locks and operations fail until ${needed} more ${needed === 1 ? 'is' : 'are'} back. Gone for good? alonce recover --help`
+}
 
 export const recovering = (ms: number): string =>
   `This cluster was restored from a backup. It grants nothing for ${Math.ceil(ms / 1000)} s more, because earlier holders may still be at work.`

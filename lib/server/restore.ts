@@ -1,8 +1,8 @@
 import { AlonceError } from '../errors.ts'
 import type { LogIndex } from '../raft/core/entry.ts'
-import { FIRST_VERSION } from '../raft/node/versions.ts'
+import { nodeSettings } from '../raft/node/options.ts'
 import { systemClock } from '../runtime.ts'
-import { addressText } from '../stores/raft/endpoint.ts'
+import { addressesAt } from './addresses.ts'
 import { checkBackup, stateIn } from './backup.ts'
 import { openFolder } from './member.ts'
 import type { ServerSettings } from './options.ts'
@@ -19,9 +19,9 @@ export interface Restored {
 const LEAP = 2 ** 32
 
 /** Founds a new cluster in an empty folder, with the records of a backup. @throws AlonceError */
-export async function restoreBackup(path: string, { data, name, listen }: ServerSettings): Promise<Restored> {
+export async function restoreBackup(path: string, settings: ServerSettings): Promise<Restored> {
   const { index, timeMs, version } = await checkBackup(path)
-  if (version > FIRST_VERSION)
+  if (version > nodeSettings({}).version)
     throw new AlonceError('STORE_SCHEMA', `${path} was written by a newer release. Restore it with that one.`)
   const machine = new RecordMachine()
   await machine.restore(stateIn(path))
@@ -30,7 +30,11 @@ export async function restoreBackup(path: string, { data, name, listen }: Server
   const startMs = Math.max(timeMs, wallMs)
   machine.recover({ timeMs: startMs, wallMs })
   const founding = { timeMs: startMs, index: (index + LEAP) as LogIndex, pieces: machine.snapshot() }
-  const { node, close } = await openFolder(data, { name, address: addressText(listen), machine, founding })
+  const { node, close } = await openFolder(settings, {
+    address: addressesAt(settings, settings.listen.port).told,
+    machine,
+    founding,
+  })
   await close()
   return { clusterId: node.group.clusterId, records: machine.size, quietMs: machine.grantsFromMs - startMs }
 }

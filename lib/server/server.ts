@@ -1,15 +1,21 @@
 import type { AlonceError } from '../errors.ts'
 import type { NodeObserver } from '../raft/node/ports.ts'
-import { sleep, systemClock, systemLoop, systemRuntime } from '../runtime.ts'
-import { backupOf } from './backup.ts'
-import { type Ask, Connections } from './connections.ts'
+import { systemClock, systemLoop, systemRuntime } from '../runtime.ts'
+import { endpointAt } from '../stores/raft/endpoint.ts'
+import { addressesAt } from './addresses.ts'
+import { Certificates, readCertificate } from './certificates.ts'
+import { Desk } from './desk.ts'
+import { Problem } from './http/problem.ts'
+import type { Site } from './http/router.ts'
 import { Listener } from './listener.ts'
+import { Lookout } from './lookout.ts'
 import { type OpenFolder, openFolder } from './member.ts'
-import { Metrics } from './metrics.ts'
-import { diskFull, folderError, paused } from './mistakes.ts'
+import { folderError } from './mistakes.ts'
 import type { ServerEvent, ServerSettings } from './options.ts'
-import { bare, type Member, newState, serve } from './service.ts'
-import { freeBytesIn, type ServerStatus, statusOf } from './status.ts'
+import { succeed } from './peers/succession.ts'
+import { Transport } from './peers/transport.ts'
+import { type Member, newState } from './service.ts'
+import type { ServerStatus, Surroundings } from './status.ts'
 
 export interface RunningServer {
   /** Where this machine reaches it. */
@@ -21,136 +27,118 @@ export interface RunningServer {
   stop(): Promise<void>
 }
 
-/** Resolves when the server answers. `report` must not throw. @throws AlonceError */
-export const startServer = (settings: ServerSettings, report: (event: ServerEvent) => void): Promise<RunningServer> =>
-  new Server(settings, report).start()
+type Report = (event: ServerEvent) => void
+
+/** Resolves when the server is a member, and answers. `report` must not throw; `signal` ends a first start's wait. @throws AlonceError */
+export async function startServer(settings: ServerSettings, report: Report, signal?: AbortSignal): Promise<RunningServer> {
+  const certificates = settings.tls && new Certificates(settings.tls, await readCertificate(settings.tls), report)
+  return new Server(settings, report, certificates).start(signal)
+}
 
 const LOOK_EVERY_MS = 250
-/** Shorter than a client's patience. */
-const PAUSE_MS = 2000
-const DRAIN_STEP_MS = 5
+const CERTIFICATES_EVERY_MS = 1000
 
-/** A member behind its port, from the start to the stop. */
-class Server {
-  readonly #settings: ServerSettings
-  readonly #report: (event: ServerEvent) => void
-  readonly #listener = new Listener()
-  readonly #metrics = new Metrics()
+/** A member behind its port, from the start to the stop. The port is taken first: a second start must not make a folder. */
+class Server implements Site, Surroundings {
+  readonly settings: ServerSettings
+  readonly data: string
+  readonly transport: Transport
+  readonly certificates: Certificates | undefined
+  neededBytes: number | undefined
+  readonly #report: Report
+  readonly #listener: Listener
   readonly #ended = Promise.withResolvers<AlonceError | undefined>()
+  readonly #timers: (() => void)[] = []
+  #waitingFor = 'The server is starting.'
   #folder: OpenFolder | undefined
+  #desk: Desk | undefined
   #stopping: Promise<void> | undefined
-  #stopLooking: (() => void) | undefined
-  #awakeAtMs = Number.POSITIVE_INFINITY
-  #neededBytes: number | undefined
-  #commandsUnderWay = 0
 
-  constructor(settings: ServerSettings, report: (event: ServerEvent) => void) {
-    this.#settings = settings
+  constructor(settings: ServerSettings, report: Report, certificates: Certificates | undefined) {
+    this.settings = settings
+    this.data = settings.data
+    this.certificates = certificates
+    this.transport = new Transport(settings, (address) =>
+      endpointAt(address, { secret: settings.secret, tls: certificates?.current.pem }),
+    )
     this.#report = report
+    this.#listener = new Listener(this, certificates?.current.pem)
   }
 
-  async start(): Promise<RunningServer> {
-    const address = await this.#listener.listen(this.#settings.listen)
+  async start(signal: AbortSignal | undefined): Promise<RunningServer> {
+    const { local, told } = addressesAt(this.settings, await this.#listener.listen(this.settings.listen))
+    this.#timers.push(systemLoop.every(CERTIFICATES_EVERY_MS, () => void this.#refreshCertificate()))
     try {
-      const member = await this.#open(address)
-      const status = await this.#status(member)
-      if (member.node.failure) throw folderError(this.#settings.data, member.node.failure)
-      this.#serve(member)
+      const member = await this.#open(told, signal)
+      const status = await this.#serve(member).status()
+      if (member.node.failure) throw folderError(this.data, member.node.failure)
+      member.node.onFailure = (error) => void this.#stop(folderError(this.data, error))
       if (status.status === 'recovering') this.#report({ event: 'recovering', message: status.problem ?? '' })
-      return { address, status, ended: this.#ended.promise, stop: () => this.#stop() }
+      return { address: local, status, ended: this.#ended.promise, stop: () => this.#stop() }
     } catch (error) {
       await this.#stop()
       throw error
     }
   }
 
-  async #open(address: string): Promise<Member> {
-    const { data, name } = this.#settings
+  async #open(address: string, signal: AbortSignal | undefined): Promise<Member> {
     const { machine, waiters } = newState(systemRuntime.timer)
     const observer: NodeObserver = {
-      full: (isFull, neededBytes) => void this.#onRoom(isFull ? neededBytes : undefined),
-      callbackFailed: (error) => this.#onError(error),
+      full: (isFull, neededBytes) => {
+        this.neededBytes = isFull ? neededBytes : undefined
+      },
+      callbackFailed: (error) => this.onError(error),
     }
-    this.#folder = await openFolder(data, { name, address, machine, observer, founding: { timeMs: systemClock.wall() } })
+    const onWaiting = (message: string): void => {
+      this.#waitingFor = message
+      this.#report({ event: 'waiting', message })
+    }
+    const founding = { timeMs: systemClock.wall() }
+    this.#folder = await openFolder(this.settings, { address, machine, observer, founding, onWaiting, signal }, this.transport)
     return { node: this.#folder.node, machine, waiters }
   }
 
-  #serve(member: Member): void {
-    const ask = this.#counted(member)
-    const connections = new Connections(ask, () => this.#noticePause())
-    member.node.onFailure = (error) => void this.#stop(folderError(this.#settings.data, error))
-    this.#awakeAtMs = systemClock.monotonic()
-    this.#stopLooking = systemLoop.every(LOOK_EVERY_MS, () => this.#noticePause())
-    this.#listener.served = {
-      settings: this.#settings,
-      clusterId: member.node.group.clusterId,
-      connections,
-      ask,
-      status: () => this.#status(member),
-      metrics: async () =>
-        this.#metrics.text(await this.#status(member), { connections: connections.size, waiters: member.waiters.size }),
-      backup: () => backupOf(member),
-      onError: (error) => this.#onError(error),
+  #serve(member: Member): Desk {
+    const desk = new Desk(member, this)
+    const lookout = new Lookout(member.node, this, this.#report)
+    const look = (): void => {
+      this.transport.ping()
+      lookout.look(desk.look())
     }
+    this.#desk = desk
+    this.transport.onEnded = (id) => void succeed(member.node, id, systemRuntime.timer)
+    this.#timers.push(systemLoop.every(LOOK_EVERY_MS, look))
+    look()
+    return desk
   }
 
-  #counted(member: Member): Ask {
-    return (kind, body, done) => {
-      if (this.#stopping !== undefined) return done(bare('not-leader'))
-      if (kind !== 'execute') return serve(member, { kind, body }, done)
-      const sinceMs = systemClock.monotonic()
-      this.#commandsUnderWay++
-      serve(member, { kind, body }, (answer) => {
-        this.#commandsUnderWay--
-        this.#metrics.countCommand(answer.outcome, systemClock.monotonic() - sinceMs)
-        done(answer)
-      })
-    }
+  desk(): Desk {
+    if (this.#desk) return this.#desk
+    throw new Problem('unavailable', this.#waitingFor)
   }
 
-  #status(member: Member): Promise<ServerStatus> {
-    return statusOf(member, { data: this.#settings.data, neededBytes: this.#neededBytes })
-  }
-
-  /**
-   * After a pause the sockets hold requests that nobody waits for any more. Their deadlines have not passed, since the cluster's time has
-   * stood still too, and they would take locks for nobody. So they go with their connections.
-   */
-  #noticePause(): void {
-    const nowMs = systemClock.monotonic()
-    const ms = nowMs - this.#awakeAtMs
-    this.#awakeAtMs = nowMs
-    if (ms < PAUSE_MS) return
-    this.#listener.served?.connections.dropAll()
-    this.#metrics.pauses++
-    this.#report({ event: 'paused', message: paused(ms) })
-  }
-
-  async #onRoom(neededBytes: number | undefined): Promise<void> {
-    const { data } = this.#settings
-    this.#neededBytes = neededBytes
-    const freeBytes = await freeBytesIn(data)
-    if (neededBytes === undefined) this.#report({ event: 'disk-free', message: `There is room in ${data} again. Writes go on.` })
-    else this.#report({ event: 'disk-full', message: diskFull(data, freeBytes, neededBytes) })
-  }
-
-  #onError(error: unknown): void {
+  onError(error: unknown): void {
     this.#report({ event: 'error', message: `A request has failed, and the server goes on: ${String(error)}` })
   }
 
+  async #refreshCertificate(): Promise<void> {
+    const { certificates } = this
+    if (certificates && (await certificates.refresh(systemClock.wall()))) this.#listener.useCertificate(certificates.current.pem)
+  }
+
   #stop(failure?: AlonceError): Promise<void> {
-    this.#stopping ??= this.#drainAndClose(failure)
+    this.#stopping ??= this.#close(failure)
     return this.#stopping
   }
 
-  async #drainAndClose(failure: AlonceError | undefined): Promise<void> {
+  async #close(failure: AlonceError | undefined): Promise<void> {
     if (failure) this.#report({ event: 'failed', message: failure.message })
-    // The member answers every command by its deadline.
-    do await sleep(systemRuntime.timer, DRAIN_STEP_MS)
-    while (this.#commandsUnderWay > 0)
-    this.#stopLooking?.()
+    await this.#desk?.close()
+    for (const cancel of this.#timers) cancel()
+    this.transport.close()
+    this.#desk?.forwarder.follow()
     await this.#listener.close()
-    await this.#folder?.close().catch((error) => this.#onError(error))
+    await this.#folder?.close().catch((error) => this.onError(error))
     this.#ended.resolve(failure)
   }
 }

@@ -1,4 +1,5 @@
-import type { RaftNode } from '../raft/node/node.ts'
+import type { MemberNode } from '../raft/node/member.ts'
+import type { CommandOutcome } from '../raft/node/outcomes.ts'
 import type { RecordKey } from '../records/record.ts'
 import { exactly } from '../records/time.ts'
 import type { Timer } from '../runtime.ts'
@@ -17,7 +18,7 @@ import { RecordMachine } from './state/machine.ts'
 import { Waiters } from './waiters.ts'
 
 export interface Member {
-  readonly node: RaftNode
+  readonly node: MemberNode
   readonly machine: RecordMachine
   readonly waiters: Waiters
 }
@@ -33,7 +34,6 @@ export function newState(timer: Timer): Omit<Member, 'node'> {
 }
 
 type Done = (answer: Answer) => void
-type Submitted = Parameters<Parameters<RaftNode['submit']>[1]>[0]
 
 /** Only a command carries values. */
 const MAX_QUERY_BYTES = 8192
@@ -44,7 +44,9 @@ export function serve(
   { kind, body }: { readonly kind: RequestKind; readonly body: Uint8Array },
   done: Done,
 ): void {
-  if (kind === 'execute') member.node.submit(body, (submitted) => done(answerTo(submitted)))
+  const { lead, id } = member.node
+  if (lead !== 0 && lead !== id) done(bare('not-leader'))
+  else if (kind === 'execute') member.node.submit(body, (submitted) => done(answerTo(submitted)))
   else if (body.length > MAX_QUERY_BYTES) done(bare('too-large'))
   else if (kind === 'read') read(member, () => member.machine.get(textOf(body) as RecordKey) ?? NO_BODY, done)
   else if (kind === 'list') list(member, parsed(body), done)
@@ -53,7 +55,7 @@ export function serve(
 
 export const bare = (outcome: Outcome): Answer => ({ outcome, body: NO_BODY })
 
-function answerTo(submitted: Submitted): Answer {
+function answerTo(submitted: CommandOutcome): Answer {
   switch (submitted.outcome) {
     case 'executed':
       return { outcome: 'done', time: exactly(submitted.timeMs), body: submitted.reply }

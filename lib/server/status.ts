@@ -1,17 +1,25 @@
 import { statfs } from 'node:fs/promises'
+import { isVoter } from '../raft/core/configuration.ts'
+import type { RaftNode } from '../raft/node/node.ts'
 import { systemClock } from '../runtime.ts'
 import { PROTOCOL } from '../stores/raft/protocol.ts'
-import { diskFull, recovering } from './mistakes.ts'
+import type { Certificates } from './certificates.ts'
+import { diskFull, type MemberStatus, noLeader, recovering, silent } from './mistakes.ts'
+import type { Outgoing } from './peers/outgoing.ts'
+import type { Transport } from './peers/transport.ts'
 import type { Member } from './service.ts'
 
 /** `GET /v1/status` */
 export interface ServerStatus {
   readonly status: 'ready' | 'no-leader' | 'disk-full' | 'recovering'
-  /** Why it is not ready, in a sentence. */
+  /** Why it is not ready, or not whole, in a sentence. */
   readonly problem: string | undefined
   readonly clusterId: string
   readonly name: string
   readonly role: string
+  readonly leader: string | undefined
+  readonly members: readonly MemberStatus[]
+  readonly certificateEndsAtMs: number | undefined
   readonly term: number
   readonly appliedIndex: number
   /** Entries that are not applied yet. */
@@ -25,30 +33,37 @@ export interface ServerStatus {
   readonly versions: { readonly protocol: string; readonly rules: number; readonly node: string }
 }
 
-export interface Folder {
+export interface Surroundings {
+  readonly transport: Transport
+  readonly certificates: Certificates | undefined
   readonly data: string
   /** The room that the next write lacks; `undefined` while there is enough. */
   readonly neededBytes: number | undefined
 }
 
-export async function statusOf({ node, machine }: Member, { data, neededBytes }: Folder): Promise<ServerStatus> {
+export async function statusOf({ node, machine }: Member, surroundings: Surroundings): Promise<ServerStatus> {
+  const { data, neededBytes, transport, certificates } = surroundings
   const timeMs = await new Promise<number | undefined>((resolve) =>
-    node.read((read) => resolve(read.outcome === 'ready' ? read.time?.earliest : undefined)),
+    node.read((read) => resolve(read.outcome === 'ready' ? (read.time?.earliest ?? machine.timeMs) : undefined)),
   )
   const freeBytes = await freeBytesIn(data)
+  const members = membersOf(node, transport)
   const state = (): Pick<ServerStatus, 'status' | 'problem'> => {
-    if (neededBytes !== undefined) return { status: 'disk-full', problem: diskFull(data, freeBytes, neededBytes) }
-    if (timeMs === undefined) return { status: 'no-leader', problem: 'The server is starting or stopping, or its disk hangs.' }
+    if (neededBytes !== undefined)
+      return { status: 'disk-full', problem: diskFull({ data, freeBytes, neededBytes }, otherLeader(node)) }
+    if (timeMs === undefined) return { status: 'no-leader', problem: noLeader(members) }
     if (timeMs < machine.grantsFromMs) return { status: 'recovering', problem: recovering(machine.grantsFromMs - timeMs) }
-    return { status: 'ready', problem: undefined }
+    return { status: 'ready', problem: silent(members) || undefined }
   }
   const { id, role, term, applied, lastIndex } = node.status()
-  const { clusterId, members } = node.group
   return {
     ...state(),
-    clusterId,
+    clusterId: node.group.clusterId,
     name: members.find((member) => member.id === id)?.name ?? '',
     role,
+    leader: members.find(({ leads }) => leads)?.name,
+    members,
+    certificateEndsAtMs: certificates?.current.endsAtMs,
     term,
     appliedIndex: applied,
     lag: lastIndex - applied,
@@ -56,10 +71,35 @@ export async function statusOf({ node, machine }: Member, { data, neededBytes }:
     recordBytes: machine.bytes,
     data,
     freeBytes,
-    behindMs: timeMs && systemClock.wall() - timeMs,
+    behindMs: role === 'leader' ? timeMs && systemClock.wall() - timeMs : undefined,
     versions: { protocol: PROTOCOL, rules: node.version, node: process.versions.node },
   }
 }
+
+export function membersOf(node: RaftNode, { outgoing }: Transport): readonly MemberStatus[] {
+  const { lead, configuration, progress, lastIndex } = node.status()
+  return node.group.members.map(({ id, name, address }) => {
+    const known = progress.find((each) => each.id === id)
+    const silence = id === node.id ? undefined : silenceOf(outgoing.get(id))
+    return {
+      id,
+      name,
+      address,
+      voter: isVoter(configuration, id),
+      leads: id === lead,
+      lag: known && lastIndex - known.match,
+      silence,
+    }
+  })
+}
+
+function silenceOf({ answers, heardAtMs, reason }: Partial<Outgoing> = {}): string | undefined {
+  const since = heardAtMs === undefined ? 'yet' : `since ${new Date(heardAtMs).toTimeString().slice(0, 5)}`
+  return answers ? undefined : `not answered ${since}${reason ? ` (${reason})` : ''}`
+}
+
+export const otherLeader = ({ group, lead, id }: RaftNode): string | undefined =>
+  group.members.find((member) => member.id === lead && lead !== id)?.name
 
 export const freeBytesIn = (folder: string): Promise<number> =>
   statfs(folder).then(

@@ -17,6 +17,8 @@ export interface RaftAddress {
   readonly name: string
   readonly servers: readonly string[]
   readonly secret: string | undefined
+  readonly isSecure: boolean
+  readonly caFile: string | undefined
 }
 
 export interface QuorumAddress {
@@ -79,11 +81,8 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
     const { region, endpoint, namespace } = own
     return { kind: 'dynamodb', name: `dynamodb://${tableName}`, tableName, namespace, region, endpoint }
   },
-  raft: (text) => {
-    const [, secret, servers] = /^\/\/(?::?(.*)@)?([^/@]+)\/?$/.exec(partsOf(text, []).place) ?? []
-    if (servers === undefined) throw invalid('must name the server: "raft://127.0.0.1:7420", or "raft://:SECRET@host:7420".')
-    return { kind: 'raft', name: `raft://${servers}`, servers: servers.split(','), secret: secret && decoded(secret) }
-  },
+  raft: (text) => raftAddress(text, 'raft'),
+  rafts: (text) => raftAddress(text, 'rafts'),
   quorum: (text) => {
     const urls = text.slice('quorum:'.length).split(/\s+/)
     const members = urls.filter((url) => url !== '').map(addressOf)
@@ -97,7 +96,7 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
 }
 
 /** Which schemes there are, for messages. */
-const KNOWN = '"sqlite:", "postgres://", "redis://", "rediss://", "dynamodb://", "raft://", "quorum:" or "memory:"'
+const KNOWN = '"sqlite:", "postgres://", "redis://", "rediss://", "dynamodb://", "raft://", "rafts://", "quorum:" or "memory:"'
 
 /** @throws AlonceError `CONFIG_INVALID`, without the URL: it may have a password */
 export function addressOf(url: string | undefined): Address {
@@ -116,6 +115,15 @@ function postgresAddress(text: string): Address {
 function redisAddress(text: string): Address {
   const { url, own } = partsOf(text, ['prefix'])
   return { kind: 'redis', name: serverName(url), url, prefix: own['prefix'] }
+}
+
+function raftAddress(text: string, scheme: 'raft' | 'rafts'): Address {
+  const isSecure = scheme === 'rafts'
+  const { place, own } = partsOf(text, isSecure ? ['ca'] : [])
+  const [, secret, servers] = /^\/\/(?::?(.*)@)?([^/@]+)\/?$/.exec(place) ?? []
+  if (servers === undefined) throw invalid('must name the servers: "raft://127.0.0.1:7420", or "raft://:SECRET@a:7420,b:7420".')
+  const name = `${scheme}://${servers}`
+  return { kind: 'raft', name, servers: servers.split(','), secret: secret && decoded(secret), isSecure, caFile: own['ca'] }
 }
 
 const UNESCAPED = 'has a password with "/", "?", "#" or "%" in it, most likely: write them as %2F, %3F, %23 and %25.'

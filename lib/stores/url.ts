@@ -50,7 +50,8 @@ async function opened(address: Address, options: OpenStoreOptions): Promise<Open
   }
   if (address.kind === 'raft') {
     const { raftStore } = await import('./raft/store.ts')
-    const store = raftStore({ ...options, servers: address.servers, secret: address.secret })
+    const { accessOf } = await import('./raft/endpoint.ts')
+    const store = raftStore({ ...options, servers: address.servers, ...accessOf(address) })
     return { store, close: store.close.bind(store) }
   }
   const { openDatabase } = await import('./databases.ts')

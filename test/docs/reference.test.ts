@@ -139,7 +139,7 @@ test('docs/reference/stores.md has every option of the SQLite, the Redis and the
   const defaults = { requestTimeoutMs: 1000, totalTimeoutMs: 3000 }
   const sqlite: Names<SqliteStoreOptions> = { path: true, database: true, ...shared }
   expectDocumented(rowsOf('stores.md', 'SQLite'), sqlite, defaults)
-  const raft: Names<RaftStoreOptions> = { servers: true, secret: true, ...shared }
+  const raft: Names<RaftStoreOptions> = { servers: true, secret: true, tls: true, ...shared }
   expectDocumented(rowsOf('stores.md', 'Raft'), raft, defaults)
   const redis: Names<RedisStoreOptions> = { client: true, prefix: true, ...shared }
   expectDocumented(rowsOf('stores.md', 'Redis'), redis, { ...defaults, prefix: 'alonce:' })

@@ -1,8 +1,11 @@
 import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { parse } from 'yaml'
+import { parse, parseAllDocuments } from 'yaml'
+import { addressesAt } from '../../lib/server/addresses.ts'
+import { serverSettings } from '../../lib/server/options.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
+import { newAddress } from './cluster.ts'
 import { alonce, newFolder, SECRET, started } from './running.ts'
 
 const fileOf = (name: string): string => readFileSync(join(import.meta.dirname, '../../deploy', name), 'utf8')
@@ -42,4 +45,55 @@ test('the Compose file serves from its volume, and is healthy', async () => {
   const entrypoint = JSON.parse(/^ENTRYPOINT (.*)/m.exec(fileOf('Dockerfile'))?.[1] ?? '')
   await (await started(here([...entrypoint, ...command]), env)).prints(/Bearer/)
   expect(await alonce(here(healthcheck.test.slice(1)), env)).toMatchObject({ status: 0 })
+})
+
+/** Starts the line on each of the hosts, which are ports of loopback here. Resolves to their addresses when they have a leader. */
+async function clusterOf(
+  hosts: readonly string[],
+  args: readonly string[],
+  env: Record<string, string> = {},
+): Promise<readonly string[]> {
+  const listed = env['ALONCE_MEMBERS'] ?? args[args.indexOf('--members') + 1] ?? ''
+  const members = listed.split(',')
+  expect(hosts.map((name) => addressesAt(serverSettings({ name, members, secret: SECRET }), 7420).told)).toEqual(members)
+  const addresses = await Promise.all(hosts.map(newAddress))
+  const start = async (ALONCE_LISTEN: string, i: number): Promise<unknown> => {
+    const here = (text: string): string =>
+      text.replace('/var/lib', newFolder).replace(listed, addresses.join()).replace('0.0.0.0:7420', ALONCE_LISTEN)
+    const own = { ...JSON.parse(here(JSON.stringify(env))), ALONCE_SECRET: SECRET, ALONCE_LISTEN, ALONCE_NAME: hosts[i] }
+    return (await started(args.map(here), own)).prints(/ leads\./)
+  }
+  await Promise.all(addresses.map(start))
+  return addresses
+}
+
+test('the systemd unit makes a cluster with the line that it names', async () => {
+  const [, ALONCE_MEMBERS = ''] = /ALONCE_MEMBERS=(\S+)/.exec(fileOf('alonce.service')) ?? []
+  const args = unitOf('alonce.service')['ExecStart']?.split(' ').slice(1) ?? []
+  expect(await clusterOf(['a', 'b', 'c'], args, { ALONCE_MEMBERS })).toHaveLength(3)
+})
+
+test('the Compose file of three makes a cluster, each member with its own volume', async () => {
+  const { services } = parse(fileOf('compose.cluster.yaml'), { merge: true })
+  const { command } = services.a
+  for (const hostname of Object.keys(services))
+    expect(services[hostname]).toMatchObject({ hostname, command, volumes: [`${hostname}:${command[2]}`] })
+  await clusterOf(Object.keys(services), command)
+})
+
+test('the StatefulSet makes a cluster whose probes answer, and its budget keeps a majority', async () => {
+  const [service, { metadata, spec }, budget] = parseAllDocuments(fileOf('kubernetes.yaml')).map((document) => document.toJS())
+  const { labels } = spec.template.metadata
+  const [{ args, volumeMounts, livenessProbe, readinessProbe }] = spec.template.spec.containers
+  expect(service).toMatchObject({
+    metadata: { name: spec.serviceName },
+    spec: { selector: labels, publishNotReadyAddresses: true },
+  })
+  expect(budget.spec.selector.matchLabels).toEqual(labels)
+  expect(budget.spec.maxUnavailable).toBeLessThan(spec.replicas / 2)
+  expect(volumeMounts).toEqual([{ name: spec.volumeClaimTemplates[0].metadata.name, mountPath: args[2] }])
+  const pods = Array.from({ length: spec.replicas }, (_, i) => `${metadata.name}-${i}`)
+  for (const address of await clusterOf(pods, args))
+    for (const { httpGet } of [livenessProbe, readinessProbe])
+      await expect.poll(async () => (await fetch(`http://${address}${httpGet.path}`)).status).toBe(200)
 })

@@ -8,7 +8,7 @@ import { describe, expect, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { raftStore, startRaftNode } from '../../lib/server/index.ts'
-import { endpointOf, get } from '../../lib/stores/raft/endpoint.ts'
+import { endpointAt, get } from '../../lib/stores/raft/endpoint.ts'
 import { FrameReader, FrameWriter } from '../../lib/stores/raft/frames.ts'
 import { CONNECT_PATH, PROTOCOL, REQUEST_KINDS } from '../../lib/stores/raft/protocol.ts'
 import { SocketLink } from '../../lib/stores/raft/socket-link.ts'
@@ -80,8 +80,8 @@ test.each([
 
 test('R7 R8 whatever a client sends is answered or ends its connection, and the server goes on', async () => {
   const { address, store } = await embedded()
-  const endpoint = endpointOf([address], undefined)
-  const link = new SocketLink(endpoint)
+  const endpoint = endpointAt(address, {})
+  const link = new SocketLink(endpoint, () => undefined)
   const bodies = [...fc.sample(fc.uint8Array(), 50), ...fc.sample(fc.json(), 50).map((text) => Buffer.from(text))]
   const asked = REQUEST_KINDS.flatMap((kind) => bodies.map((body) => new Promise((resolve) => link.send(kind, body, resolve))))
   expect(await Promise.all(asked)).toContainEqual(expect.objectContaining({ outcome: 'unreadable' }))

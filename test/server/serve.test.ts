@@ -4,14 +4,11 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { crc32 } from 'node:zlib'
 import { describe, expect, test } from 'vitest'
-import { acquireLock, tryAcquireLock, withIdempotency } from '../../lib/index.ts'
+import { acquireLock, tryAcquireLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
-import type { Store } from '../../lib/stores/store.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
+import { pay } from './cluster.ts'
 import { alonce, killed, newFolder, SECRET, serving } from './running.ts'
-
-const pay = (store: Store, receipt: string, key = 'p1'): Promise<string> =>
-  withIdempotency({ store, operation: 'charge', key }, async () => receipt)
 
 test('the printed curl takes a lock; after kill -9 everything is there, and the same client goes on', async () => {
   const listen = `127.0.0.1:${await freePort()}`

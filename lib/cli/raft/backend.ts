@@ -1,29 +1,30 @@
 import type { RaftAddress } from '../../stores/address.ts'
 import { callSettings } from '../../stores/call-options.ts'
 import { RaftClient } from '../../stores/raft/client.ts'
+import { ClusterLink } from '../../stores/raft/cluster-link.ts'
 import { decodeRecord } from '../../stores/raft/codec.ts'
-import { type Endpoint, endpointOf } from '../../stores/raft/endpoint.ts'
-import { SocketLink } from '../../stores/raft/socket-link.ts'
+import { type Endpoint, endpointsAt } from '../../stores/raft/endpoint.ts'
 import type { Backend, Finding, ListPage, ListQuery } from '../backend.ts'
 import { UsageError } from '../host.ts'
 import { positionOf, startOf } from '../position.ts'
-import { megabytes, statusAt } from './requests.ts'
+import { leaderOf, megabytes } from './requests.ts'
 
-export function openRaft({ servers, secret }: RaftAddress): Backend {
-  const endpoint = endpointOf(servers, secret)
-  const store = new RaftClient({ ...callSettings({ requestTimeoutMs: 5000 }), link: new SocketLink(endpoint) })
+export function openRaft(address: RaftAddress): Backend {
+  const endpoints = endpointsAt(address)
+  const settings = callSettings({ requestTimeoutMs: 5000 })
+  const store = new RaftClient({ ...settings, link: new ClusterLink(endpoints, settings.runtime.timer) })
   return {
     store,
-    description: endpoint.name,
+    description: address.name,
     hasOwnTime: true,
     read: (key) => store.read(key),
     explained: (work) => work,
     now: () => store.now(),
     list: (query) => list(store, query),
     raiseFences: () => {
-      throw new UsageError(`${endpoint.name} needs no such repair: alonce restore raises its fences.`)
+      throw new UsageError(`${address.name} needs no such repair: alonce restore raises its fences.`)
     },
-    diagnose: () => diagnose(endpoint),
+    diagnose: () => diagnose(endpoints),
     close: () => store.close(),
   }
 }
@@ -46,13 +47,13 @@ async function* list(store: RaftClient, { prefix, from: position, scanLimit }: L
 /** Beside the records: the log between two snapshots. */
 const LOG_BYTES = 200e6
 
-async function diagnose(endpoint: Endpoint): Promise<readonly Finding[]> {
+async function diagnose(endpoints: readonly Endpoint[]): Promise<readonly Finding[]> {
   try {
-    const { problem, freeBytes, recordBytes, data } = await statusAt(endpoint)
+    const { status, problem, freeBytes, recordBytes, data } = (await leaderOf(endpoints)).status
     const wanted = LOG_BYTES + 2 * recordBytes
     const remedy = freeBytes < wanted ? `Keep ${megabytes(wanted)} free, for the log and the next snapshot.` : undefined
     return [
-      { check: 'raft.server', severity: problem ? 'error' : 'ok', found: problem ?? 'ready' },
+      { check: 'raft.server', severity: status !== 'ready' ? 'error' : problem ? 'warning' : 'ok', found: problem ?? 'ready' },
       { check: 'raft.disk', severity: remedy ? 'warning' : 'ok', found: `${megabytes(freeBytes)} free in ${data}`, remedy },
     ]
   } catch (error) {

@@ -3,20 +3,16 @@ import { dirname } from 'node:path'
 import { AlonceError } from '../../errors.ts'
 import { systemRuntime } from '../../runtime.ts'
 import { checkBackup } from '../../server/backup.ts'
-import { type Endpoint, endpointOf } from '../../stores/raft/endpoint.ts'
-import { CLEAR_LINE, columns, durationText } from '../format.ts'
+import { endpointsAt } from '../../stores/raft/endpoint.ts'
+import { CLEAR_LINE, columns, durationText, iso } from '../format.ts'
 import { STATUS, UsageError } from '../host.ts'
 import type { Session } from '../session.ts'
-import { fetched, megabytes, statusAt } from './requests.ts'
+import { membersText } from './members.ts'
+import { bestOf, fetched, megabytes } from './requests.ts'
 
-function serverOf(session: Session): Endpoint {
-  const { servers, secret } = session.serverAddress()
-  return endpointOf(servers, secret)
-}
-
-/** `alonce status`: ends with 1 unless the server grants locks. */
+/** `alonce status`: ends with 1 unless the server grants locks, and all members answer. */
 export async function status(session: Session): Promise<number> {
-  const found = await statusAt(serverOf(session))
+  const found = (await bestOf(endpointsAt(session.serverAddress()))).status
   const { problem, behindMs, versions } = found
   const facts = {
     status: problem === undefined ? found.status : `${found.status}: ${problem}`,
@@ -27,18 +23,21 @@ export async function status(session: Session): Promise<number> {
     disk: `${megabytes(found.freeBytes)} free in ${found.data}`,
     clock:
       behindMs === undefined
-        ? 'unknown'
+        ? 'the leader’s'
         : `${durationText(behindMs)} ${behindMs < 0 ? 'ahead of' : 'behind'} the machine's, which does no harm`,
+    certificate: found.certificateEndsAtMs === undefined ? 'none: no TLS' : `ends ${iso(found.certificateEndsAtMs)}`,
     versions: `protocol ${versions.protocol}, rules ${versions.rules}, Node ${versions.node}`,
   }
   const rows = Object.entries(facts).map(([name, text]) => [{ text: name, color: 'dim' as const }, { text }])
-  session.print(found, columns(rows, session.terminal))
+  session.print(found, `${columns(rows, session.terminal)}\n${membersText(session, found.members)}`)
   return problem === undefined ? STATUS.done : STATUS.failed
 }
 
 /** `alonce backup`: an older file of this name is replaced only by a whole backup that is on the disk. */
 export async function backup(session: Session, file: string): Promise<number> {
-  const response = await fetched(serverOf(session), '/v1/backup')
+  const { endpoint, status: found } = await bestOf(endpointsAt(session.serverAddress()))
+  if (found.status === 'no-leader') throw new AlonceError('STORE_UNAVAILABLE', found.problem ?? '')
+  const response = await fetched(endpoint, '/v1/backup')
   const partial = `${file}.${systemRuntime.random.id().slice(0, 6)}.partial`
   try {
     const bytes = await save(response, partial, session)

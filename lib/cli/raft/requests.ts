@@ -1,32 +1,67 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
-import { AlonceError, isAlonceError } from '../../errors.ts'
+import { AlonceError } from '../../errors.ts'
 import type { ServerStatus } from '../../server/status.ts'
-import { type Endpoint, get, refusalOf } from '../../stores/raft/endpoint.ts'
+import { type Endpoint, endpointAt, get, refusalOf } from '../../stores/raft/endpoint.ts'
+import { UsageError } from '../host.ts'
 import { whyUnanswered } from '../unanswered.ts'
 
 const SILENCE_MS = 10_000
 
 export const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(bytes < 1e7 ? 1 : 0)} MB`
 
-export async function fetched(endpoint: Endpoint, path: string): Promise<IncomingMessage> {
-  const request = get(endpoint, path, { timeout: SILENCE_MS }).on('error', () => undefined)
+export async function fetched(
+  endpoint: Endpoint,
+  path: string,
+  options: { method?: string; signal?: AbortSignal } = {},
+): Promise<IncomingMessage> {
+  const request = get(endpoint, path, { ...options, timeout: SILENCE_MS }).on('error', () => undefined)
   request.on('timeout', () => request.destroy(new Error('Timed out')))
-  try {
-    const [response] = (await once(request, 'response')) as [IncomingMessage]
-    if (response.statusCode === 200) return response
-    request.destroy()
-    throw refusalOf(endpoint, response)
-  } catch (cause) {
-    if (isAlonceError(cause)) throw cause
-    throw new AlonceError('STORE_UNAVAILABLE', `${whyUnanswered(cause, endpoint.name)} Is alonce serve running there?`, { cause })
-  }
+  const [response] = (await once(request, 'response').catch((cause) => {
+    const question =
+      cause.code === 'ECONNRESET' && !endpoint.tls ? 'If it uses TLS, write rafts://.' : 'Is alonce serve running there?'
+    throw new AlonceError('STORE_UNAVAILABLE', `${whyUnanswered(cause, endpoint.name)} ${question}`, { cause })
+  })) as [IncomingMessage]
+  if (response.statusCode === 200) return response
+  const { status, detail = '' } = ((await json(response).catch(() => undefined)) ?? {}) as { status?: string; detail?: string }
+  if (status === 'invalid') throw new UsageError(detail)
+  if (status === 'uncertain') throw new AlonceError('OUTCOME_UNCERTAIN', detail)
+  throw status === 'unavailable' ? new AlonceError('STORE_UNAVAILABLE', detail) : refusalOf(endpoint, response)
 }
 
-export async function statusAt(endpoint: Endpoint): Promise<ServerStatus> {
-  const response = await fetched(endpoint, '/v1/status')
-  const found = (await json(response).catch(() => undefined)) as ServerStatus | undefined
-  if (found?.clusterId === undefined) throw refusalOf(endpoint, response)
-  return found
+export interface Found {
+  readonly endpoint: Endpoint
+  readonly status: ServerStatus
+}
+
+async function statusAt(endpoint: Endpoint, signal: AbortSignal): Promise<Found> {
+  const response = await fetched(endpoint, '/v1/status', { signal })
+  const status = (await json(response).catch(() => undefined)) as ServerStatus | undefined
+  if (status?.clusterId === undefined) throw refusalOf(endpoint, response)
+  return { endpoint, status }
+}
+
+/** The leader, if it is among them: it knows most. Otherwise the first that answers. */
+export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
+  const enough = new AbortController()
+  const ask = async (endpoint: Endpoint): Promise<Found> => {
+    const found = await statusAt(endpoint, enough.signal)
+    if (leads(found)) enough.abort()
+    return found
+  }
+  const asked = endpoints.map(ask)
+  const answers = (await Promise.allSettled(asked)).flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []))
+  return answers.find(leads) ?? answers[0] ?? (await (asked[0] as Promise<Found>))
+}
+
+const leads = ({ status }: Found): boolean => status.role === 'leader' && status.status !== 'no-leader'
+
+/** The same, also among the members that they name. */
+export async function leaderOf(endpoints: readonly Endpoint[]): Promise<Found> {
+  const found = await bestOf(endpoints)
+  const leader = found.status.members.find((member) => member.leads)
+  if (!leader || leads(found)) return found
+  const named = await bestOf([endpointAt(leader.address, found.endpoint)]).catch(() => found)
+  return named.status.clusterId === found.status.clusterId ? named : found
 }

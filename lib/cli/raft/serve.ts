@@ -1,60 +1,71 @@
+import { once } from 'node:events'
 import { resolve } from 'node:path'
+import { systemRuntime } from '../../runtime.ts'
 import { type ServerEvent, type ServerSettings, serverSettings } from '../../server/options.ts'
-import { restoreBackup } from '../../server/restore.ts'
+import { recoverFolder } from '../../server/recover.ts'
+import { type Restored, restoreBackup } from '../../server/restore.ts'
 import { type RunningServer, startServer } from '../../server/server.ts'
 import { durationText } from '../format.ts'
 import { STATUS, STOP_SIGNALS } from '../host.ts'
 import type { Session } from '../session.ts'
 import { fileError } from './remote.ts'
 
-export interface ServeOptions {
-  readonly data?: string | undefined
-  readonly name?: string | undefined
-  readonly listen?: string | undefined
-  readonly insecure?: boolean | undefined
-}
+type Text = 'data' | 'name' | 'listen' | 'address' | 'members' | 'join' | 'tlsCert' | 'tlsKey' | 'tlsCa' | 'electionTimeoutMs'
+export type ServeOptions = { readonly [name in Text]?: string } & { readonly insecure?: boolean }
 
-/** Secrets have no flags: everybody on the machine can read a command line. */
+/** Each flag has its variable. Secrets have no flags: everybody on the machine can read a command line. */
 function settingsOf({ host: { env } }: Session, options: ServeOptions): ServerSettings {
+  const given = (name: Text): string | undefined => options[name] ?? env[`ALONCE_${name.replace(/[A-Z]/g, '_$&').toUpperCase()}`]
+  const [cert, key, ca, timeout] = (['tlsCert', 'tlsKey', 'tlsCa', 'electionTimeoutMs'] as const).map(given)
   return serverSettings({
-    data: options.data ?? env['ALONCE_DATA'],
-    name: options.name ?? env['ALONCE_NAME'],
-    listen: options.listen ?? env['ALONCE_LISTEN'],
+    data: given('data'),
+    name: given('name'),
+    listen: given('listen'),
+    address: given('address'),
+    members: given('members')?.split(/\s*,\s*/),
+    join: given('join')?.split(/\s*,\s*/),
+    tls: (cert ?? key ?? options.tlsCa) === undefined ? undefined : { cert: cert ?? '', key: key ?? '', ca: ca ?? '' },
+    electionTimeoutMs: timeout === undefined ? undefined : Number(timeout),
     secret: env['ALONCE_SECRET'],
     clientSecret: env['ALONCE_CLIENT_SECRET'],
     insecure: options.insecure,
   })
 }
 
-/** `alonce serve`: until a signal comes, or the disk fails. */
+/** `alonce serve`: until a signal comes, the disk fails, or the member is removed. */
 export async function serve(session: Session, options: ServeOptions): Promise<number> {
   const settings = settingsOf(session, options)
-  const signalled = Promise.withResolvers<unknown>()
-  const removeListeners = session.host.onSignals(STOP_SIGNALS, signalled.resolve)
+  const stop = new AbortController()
+  const signalled = once(stop.signal, 'abort')
+  const removeListeners = session.host.onSignals(STOP_SIGNALS, () => stop.abort())
   // To standard error: the server must outlive whoever has read its first lines.
   const report = (event: ServerEvent): void => session.log(event, event.message)
   try {
-    const server = await startServer(settings, report)
+    const server = await startServer(settings, report, stop.signal)
     session.print({ event: 'serving', address: server.address, ...server.status }, greeting(server, settings))
-    void signalled.promise.then(server.stop)
+    void signalled.then(server.stop)
     if (await server.ended) return STATUS.failed
-    session.log({ event: 'stopped' }, `Stopped. Everything is in ${settings.data}.`)
-    return STATUS.done
+  } catch (error) {
+    if (!stop.signal.aborted) throw error
   } finally {
     removeListeners()
   }
+  session.log({ event: 'stopped' }, `Stopped. Everything is in ${settings.data}.`)
+  return STATUS.done
 }
 
-function greeting({ address, status }: RunningServer, { secret, listen }: ServerSettings): string {
+function greeting({ address, status }: RunningServer, { secret, listen, tls }: ServerSettings): string {
   const [header, user] = secret === undefined ? ['', ''] : [' -H "Authorization: Bearer $ALONCE_SECRET"', ':$ALONCE_SECRET@']
+  const [http, raft, query] = tls ? [`--cacert ${tls.ca} https`, 'rafts', `?ca=${tls.ca}`] : ['http', 'raft', '']
   const beyond = listen.host === '0.0.0.0' || listen.host === '::' ? ' and all other addresses of this machine' : ''
+  const servers = status.members.length > 1 ? status.members.map((member) => member.address).join(',') : address
   return `Alonce serves on ${address}${beyond}, as member ${status.name} of cluster ${status.clusterId.slice(0, 8)}.
-Its records (${status.records}) are in ${status.data}.
+Its records are in ${status.data}.
 
 Take a lock:
-  curl http://${address}/v1/locks/nightly/acquire${header} -d '{"owner":"try-${status.term}","leaseMs":60000}'
+  curl ${http}://${address}/v1/locks/nightly/acquire${header} -d '{"owner":"try-${systemRuntime.random.id().slice(0, 6)}","leaseMs":60000}'
 Use it in your code:
-  ALONCE_URL=raft://${user}${address}
+  ALONCE_URL=${raft}://${user}${servers}${query}
 `
 }
 
@@ -63,10 +74,19 @@ export async function restore(session: Session, file: string, options: ServeOpti
   const restored = await restoreBackup(resolve(file), settings).catch((error) => {
     throw fileError(file, error)
   })
+  return founded(session, restored, settings)
+}
+
+export async function recover(session: Session, options: ServeOptions): Promise<number> {
+  const settings = settingsOf(session, options)
+  return founded(session, await recoverFolder(settings), settings)
+}
+
+function founded(session: Session, restored: Restored, settings: ServerSettings): number {
   session.print(
     { ...restored, data: settings.data },
-    `Restored ${restored.records} records as the new cluster ${restored.clusterId.slice(0, 8)}, and raised all fences. What has run since the backup can run again.
-Make sure that the old server is stopped for good, then: alonce serve --data ${settings.data}
+    `Restored ${restored.records} records as the new cluster ${restored.clusterId.slice(0, 8)}, and raised all fences. Operations that they lack can run again.
+Make sure that all old members are stopped for good, then: alonce serve --data ${settings.data}
 It grants nothing for its first ${durationText(restored.quietMs)}, because earlier holders may still be at work.
 `,
   )

@@ -153,6 +153,24 @@ export class RaftNode {
     this.#wake()
   }
 
+  /** To the voter that has most of the log. */
+  handOver(): void {
+    if (!this.#stopped) this.#guard(() => this.#office.handOver())
+    this.#wake()
+  }
+
+  /** The leader's process has ended: vote for another at once, and with `stand`, ask for the votes. */
+  forgetLeader({ stand }: { readonly stand: boolean }): void {
+    if (this.#stopped) return
+    this.#guard(() => (stand && this.#canWrite ? this.#core.campaign() : this.#core.forgetLeader()))
+    this.#wake()
+  }
+
+  /** Whom a client should ask; 0 if nobody is known to lead. */
+  get lead(): MemberId {
+    return this.#office.hint
+  }
+
   /** For `Gate`, which decides whose messages count. */
   receive(message: PeerMessage): void {
     if (this.#stopped) return

@@ -1,14 +1,17 @@
 import { timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
+import type { TLSSocket } from 'node:tls'
 import { sha256 } from '../../runtime.ts'
 import { isLoopback, type ServerSettings } from '../options.ts'
 import { Problem } from './problem.ts'
 
-export type Audience = 'anybody' | 'clients' | 'operators'
+export type Audience = 'anybody' | 'clients' | 'operators' | 'members'
 
 /** @throws Problem unless the request comes from one of `audience` */
-export function admit({ headers }: IncomingMessage, audience: Audience, settings: ServerSettings): void {
+export function admit({ headers, socket }: IncomingMessage, audience: Audience, settings: ServerSettings): void {
   const { secret, clientSecret = '', insecure } = settings
+  if (audience === 'members' && settings.tls && !(socket as TLSSocket).authorized)
+    throw new Problem('forbidden', 'A member needs a certificate of the cluster’s authority.')
   if (secret === undefined) {
     // Any web page can make its visitor's browser post to loopback, or point a name of its own there.
     const host = (headers.host ?? 'localhost')

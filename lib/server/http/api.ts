@@ -3,12 +3,13 @@ import type { Command, ReplyTo } from '../../records/command.ts'
 import { decodeRecord, decodeReply, encodeRequest } from '../../stores/raft/codec.ts'
 import { type Answer, MAX_RESULT_BYTES, type RequestKind } from '../../stores/raft/protocol.ts'
 import { failureError } from '../../stores/raft/refusals.ts'
-import type { Ask } from '../connections.ts'
 import { fieldsOf } from './fields.ts'
 import { locks } from './locks.ts'
 import { operations } from './operations.ts'
 import { Problem, type Said } from './problem.ts'
 import { decoded, type Execute, type Resource } from './resource.ts'
+
+type Ask = (kind: RequestKind, body: Uint8Array) => Promise<Answer>
 
 export const RESOURCES: readonly Resource[] = [locks, operations]
 
@@ -74,7 +75,7 @@ function executor(ask: Ask, resent: boolean): Execute {
 }
 
 async function answered(ask: Ask, kind: RequestKind, request: Uint8Array): Promise<{ body: Uint8Array; nowMs: number }> {
-  const { outcome, body, time } = await new Promise<Answer>((resolve) => ask(kind, request, resolve))
+  const { outcome, body, time } = await ask(kind, request)
   if (outcome !== 'done') throw failureError('The server', { outcome }, outcome === 'unknown')
   return { body, nowMs: time?.earliest ?? 0 }
 }

@@ -37,13 +37,14 @@ const content = json({ $ref: '#/components/schemas/Answer' })
 interface Described {
   readonly summary: string
   readonly audience: string
+  readonly method?: string
 }
 
 /** The API in OpenAPI 3.1, made of what serves it. `docs/reference/openapi.json` is a copy. */
 export function openApi(pages: { readonly [path: string]: Described }): object {
-  const others = Object.entries(pages).map(([path, { summary, audience }]) => [
+  const others = Object.entries(pages).map(([path, { summary, audience, method = 'get' }]) => [
     path,
-    { get: { summary, ...(audience === 'anybody' && { security: [] }), responses: { 200: { description: summary } } } },
+    { [method]: { summary, ...(audience === 'anybody' && { security: [] }), responses: { 200: { description: summary } } } },
   ])
   return {
     openapi: '3.1.0',

@@ -1,26 +1,30 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
-import type { Ask } from '../connections.ts'
+import { HELLO_HEADER, helloText } from '../../stores/raft/protocol.ts'
+import { backupOf } from '../backup.ts'
+import type { Desk } from '../desk.ts'
 import type { ServerSettings } from '../options.ts'
-import type { ServerStatus } from '../status.ts'
+import { HELLO_PATH } from '../peers/hello.ts'
+import type { Transport } from '../peers/transport.ts'
 import { type Audience, admit } from './access.ts'
 import { api } from './api.ts'
+import { changeMembers } from './members.ts'
 import { openApi } from './openapi.ts'
 import { Problem, type Said, STATUSES, saidOf } from './problem.ts'
 
 /** What HTTP needs of the server. */
 export interface Site {
   readonly settings: ServerSettings
-  readonly ask: Ask
-  status(): Promise<ServerStatus>
-  metrics(): Promise<string>
-  backup(): AsyncIterable<Uint8Array>
+  readonly transport: Transport
+  /** @throws Problem until the member runs */
+  desk(): Desk
   onError(error: unknown): void
 }
 
 interface Page {
   readonly summary: string
   readonly audience: Audience
+  readonly method?: 'post'
   serve(response: ServerResponse, site: Site): unknown
 }
 
@@ -34,27 +38,45 @@ const PAGES: { readonly [path: string]: Page } = {
     summary: 'The server grants locks; 503 if it does not',
     audience: 'anybody',
     async serve(response, site) {
-      const { status } = await site.status()
+      const { status } = await site.desk().status()
       sendJson(response, status === 'ready' ? 200 : 503, { status })
     },
   },
   '/metrics': {
     summary: 'Figures for Prometheus',
     audience: 'anybody',
-    serve: async (response, site) => response.setHeader('content-type', 'text/plain; version=0.0.4').end(await site.metrics()),
+    serve: async (response, site) =>
+      response.setHeader('content-type', 'text/plain; version=0.0.4').end(await site.desk().metrics()),
   },
   '/openapi.json': { summary: 'This file', audience: 'anybody', serve: (response) => sendJson(response, 200, openApi(PAGES)) },
   '/v1/status': {
     summary: 'What alonce status shows',
     audience: 'clients',
-    serve: async (response, site) => sendJson(response, 200, await site.status()),
+    serve: async (response, site) => sendJson(response, 200, await site.desk().status()),
+  },
+  '/v1/members': {
+    summary: 'On the leader: ?remove=NAME, or ?replace=NAME&by=ADDRESS',
+    audience: 'operators',
+    method: 'post',
+    async serve(response, site) {
+      await changeMembers(response.req, site.desk().member.node, site.transport)
+      sendJson(response, 200, { status: 'changed' })
+    },
+  },
+  [HELLO_PATH]: {
+    summary: 'Between members',
+    audience: 'members',
+    method: 'post',
+    serve: (response, { transport }) => response.setHeader(HELLO_HEADER, helloText(transport.answer(response.req))).end(),
   },
   '/v1/backup': {
     summary: 'All records, for alonce restore',
     audience: 'operators',
     // A backup that breaks off lacks its checksum, so the receiver knows.
     serve: (response, site) =>
-      pipeline(site.backup(), response.setHeader('content-type', 'application/octet-stream')).catch(() => undefined),
+      pipeline(backupOf(site.desk().member), response.setHeader('content-type', 'application/octet-stream')).catch(
+        () => undefined,
+      ),
   },
 }
 
@@ -64,9 +86,9 @@ export async function route(request: IncomingMessage, response: ServerResponse, 
     const [path = ''] = (request.url ?? '').split('?', 1)
     const page = Object.hasOwn(PAGES, path) ? PAGES[path] : undefined
     admit(request, page?.audience ?? 'clients', site.settings)
-    if (page && request.method !== 'GET' && request.method !== 'HEAD') throw new Problem('wrong-method')
+    if (page && !(page.method ? ['POST'] : ['GET', 'HEAD']).includes(request.method ?? '')) throw new Problem('wrong-method')
     if (page) return void (await page.serve(response, site))
-    const answer = await api(request, site.ask)
+    const answer = await api(request, (kind, body) => site.desk().forwarder.ask(kind, body))
     if ('view' in answer) sendJson(response, 200, answer.view)
     else say(response, answer.said)
   } catch (error) {

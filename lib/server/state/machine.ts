@@ -46,6 +46,11 @@ export class RecordMachine implements StateMachine {
     return this.#state.table.bytes
   }
 
+  /** The last stamp. */
+  get timeMs(): number {
+    return this.#state.marks.timeMs
+  }
+
   /** The cluster time before which nothing is granted; 0 if no backup was ever restored. */
   get grantsFromMs(): number {
     return this.#state.marks.grantsFromMs

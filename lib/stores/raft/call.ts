@@ -14,19 +14,22 @@ export interface Server extends CallSettings {
 
 /** Short, so that a call finds a server that has restarted. */
 const FAILURE_MS = [25, 400] as const
+const MIN_PAUSE_MS = 5
 /** A timer that comes later than this was held up by the process itself. The answer may be there already. */
 const HELD_UP_MS = 100
 
 /** One call of a store's method: its requests, and the pauses between them. */
 export class ServerCall extends Call {
   readonly #server: Server
-  readonly #maxTries: number
+  readonly #retryMs: number
+  #failingSinceMs: number | undefined
   #failures = 0
 
-  constructor(server: Server, options: SendOptions, maxTries: number = Number.POSITIVE_INFINITY) {
+  /** `retryMs`: for how long after its first failure it tries again. */
+  constructor(server: Server, options: SendOptions, retryMs: number = Number.POSITIVE_INFINITY) {
     super(server.runtime, server.totalTimeoutMs, options)
     this.#server = server
-    this.#maxTries = maxTries
+    this.#retryMs = retryMs
   }
 
   /** Asks what changes nothing, until it is answered. @throws AlonceError */
@@ -84,9 +87,13 @@ export class ServerCall extends Call {
     const maybeApplied = this.resent
     if (isAlonceError(cause)) throw new AlonceError(cause.code, cause.message, { maybeApplied })
     const error = failureError(this.#server.link.name, failure, maybeApplied)
-    const ms = Math.max(retryAfterMs, backOffMs(this.runtime.random, this.#failures++, FAILURE_MS))
-    this.readClock()
-    if (error.code !== 'STORE_UNAVAILABLE' || ms >= this.remainingMs || this.#failures >= this.#maxTries) throw error
+    const nowMs = this.readClock().monotonic
+    this.#failingSinceMs ??= nowMs
+    const failingMs = nowMs - this.#failingSinceMs
+    // An election is over in a moment, and nobody should be much later than it.
+    const mostMs = this.#server.link.hasOthers ? MIN_PAUSE_MS + failingMs / 8 : Number.POSITIVE_INFINITY
+    const ms = Math.max(retryAfterMs, Math.min(mostMs, backOffMs(this.runtime.random, this.#failures++, FAILURE_MS)))
+    if (error.code !== 'STORE_UNAVAILABLE' || ms >= this.remainingMs || failingMs + ms > this.#retryMs) throw error
     await this.wait(ms)
   }
 }

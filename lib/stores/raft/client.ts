@@ -12,8 +12,6 @@ import type { Failure } from './refusals.ts'
 
 /** A command says when it was first sent. After this long we no longer know the cluster's time well enough for that. */
 const MAX_CLOCK_AGE_MS = 60_000
-/** A lease tries again by itself, and should tell its holder of an outage before it ends. */
-const RENEWAL_TRIES = 7
 /** A large value gets the time that it needs at 8 Mbit/s. */
 const BYTES_PER_MS = 1000
 
@@ -34,8 +32,9 @@ export class RaftClient implements Store {
   }
 
   async execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
+    // A lease tries again by itself, and should tell its holder of an outage before it ends.
     const isRenewal = command.type === 'lock.renew' || command.type === 'once.extend'
-    const call = new ServerCall(this.#server, options, isRenewal ? RENEWAL_TRIES : undefined)
+    const call = new ServerCall(this.#server, options, isRenewal ? this.#server.requestTimeoutMs : undefined)
     const uploadMs = Math.floor(valueBytes(command) / BYTES_PER_MS)
     call.extend(uploadMs)
     if (this.#server.clock.ageMs(call.at) > MAX_CLOCK_AGE_MS) await call.query('read', NO_BODY)

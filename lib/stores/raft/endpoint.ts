@@ -1,5 +1,8 @@
+import { readFileSync } from 'node:fs'
 import { type ClientRequest, type IncomingMessage, type RequestOptions, request } from 'node:http'
+import { readable } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
+import type { RaftAddress } from '../address.ts'
 
 const DEFAULT_PORT = 7420
 
@@ -8,11 +11,17 @@ export interface HostAndPort {
   readonly port: number
 }
 
-/** Where a server is, and how to be let in. */
-export interface Endpoint extends HostAndPort {
+/** How to be let in. */
+export interface Access {
+  readonly secret?: string | undefined
+  /** As PEM. Only members have a certificate of their own. */
+  readonly tls?: { readonly ca?: string | undefined; readonly cert?: string; readonly key?: string } | undefined
+}
+
+export interface Endpoint extends HostAndPort, Access {
+  readonly address: string
   /** For messages: `raft://a:7420`. */
   readonly name: string
-  readonly secret: string | undefined
 }
 
 /** `a`, `a:7420`, `[::1]:7420`. @throws AlonceError `CONFIG_INVALID`, without the text: it may be a URL with a secret */
@@ -30,19 +39,38 @@ export function secretOption(option: string, secret: string | undefined): string
   throw configInvalid(option, 'must have 16 to 256 characters of ASCII, and no spaces. Make one with: openssl rand -hex 32')
 }
 
-/** @throws AlonceError `CONFIG_INVALID` */
-export function endpointOf(servers: readonly string[], secret: string | undefined): Endpoint {
-  if (!Array.isArray(servers) || servers.length === 0) throw configInvalid('servers', "must be a list: ['127.0.0.1:7420'].")
-  if (servers.length > 1)
-    throw configInvalid('servers', 'must name one server. In this release each runs alone: two would both grant the same lock.')
-  const server = hostAndPort('servers', servers[0])
-  return { ...server, name: `raft://${addressText(server)}`, secret: secretOption('secret', secret) }
+const MAX_ADDRESSES = 15
+
+/** Each with its port, and once. */
+export function addressList(option: string, list: readonly string[]): readonly string[] {
+  if (!Array.isArray(list) || list.length === 0 || list.length > MAX_ADDRESSES)
+    throw configInvalid(option, `must be a list of 1 to ${MAX_ADDRESSES} addresses, such as a:7420.`)
+  return [...new Set(list.map((text) => addressText(hostAndPort(option, text))))]
 }
 
-/** A `GET` on a connection of its own. */
-export function get({ host, port, secret }: Endpoint, path: string, more: RequestOptions = {}): ClientRequest {
+export function endpointAt(address: string, { secret, tls }: Access): Endpoint {
+  return { ...hostAndPort('servers', address), address, name: `${tls ? 'rafts' : 'raft'}://${address}`, secret, tls }
+}
+
+/** @throws AlonceError `CONFIG_INVALID` */
+export function endpointsOf(servers: readonly string[], access: Access): readonly [Endpoint, ...Endpoint[]] {
+  secretOption('secret', access.secret)
+  return addressList('servers', servers).map((address) => endpointAt(address, access)) as [Endpoint]
+}
+
+export function accessOf({ secret, isSecure, caFile }: RaftAddress): Access {
+  const ca = caFile === undefined ? undefined : readable(() => readFileSync(caFile, 'utf8'))
+  if (caFile !== undefined && !ca) throw configInvalid('url', `names the authority ${caFile}, which can't be read.`)
+  return { secret, tls: isSecure ? { ca } : undefined }
+}
+
+export const endpointsAt = (url: RaftAddress): readonly [Endpoint, ...Endpoint[]] => endpointsOf(url.servers, accessOf(url))
+
+/** A request without a body, on a connection of its own. */
+export function get({ host, port, secret, tls }: Endpoint, path: string, more: RequestOptions = {}): ClientRequest {
   const headers = { ...more.headers, ...(secret !== undefined && { authorization: `Bearer ${secret}` }) }
-  return request({ ...more, host, port, path, headers, agent: false }).end()
+  const send = tls ? process.getBuiltinModule('node:https').request : request
+  return send({ ...more, ...tls, host, port, path, headers, agent: false }).end()
 }
 
 /** Why the request was not served. An `AlonceError` if another try can't help. */

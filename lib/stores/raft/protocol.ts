@@ -1,3 +1,5 @@
+import type { IncomingMessage } from 'node:http'
+import { readable } from '../../check.ts'
 import type { Share } from '../../records/command.ts'
 import type { RecordKey } from '../../records/record.ts'
 import type { Interval } from '../../records/time.ts'
@@ -8,10 +10,23 @@ import type { Interval } from '../../records/time.ts'
  */
 export const PROTOCOL = 'alonce/1'
 export const CONNECT_PATH = '/v1/connect'
-/** In the server's answer to the upgrade. */
-export const CLUSTER_HEADER = 'alonce-cluster'
+export const HELLO_HEADER = 'alonce-hello'
 export const MIN_LEASE_MS = 100
 export const MAX_RESULT_BYTES: number = 6 * 1024 * 1024
+
+/** In the answer to the upgrade, and again in a frame with the id 0 when the members change. */
+export interface ServerHello {
+  readonly clusterId: string
+  readonly memberId: number
+  /** Their addresses. */
+  readonly members: readonly string[]
+  /** 0 unless the cluster was founded by a restore. */
+  readonly restoredAtMs: number
+}
+
+export const helloText = (hello: object): string => Buffer.from(JSON.stringify(hello)).toString('base64')
+export const helloIn = ({ headers }: IncomingMessage): unknown =>
+  readable(() => JSON.parse(Buffer.from(String(headers[HELLO_HEADER]), 'base64').toString()))
 
 /**
  * Their order is part of the protocol.
@@ -59,7 +74,7 @@ export interface Listed {
   readonly next?: number | undefined
 }
 
-export const jsonBody = (value: Wait | ListRequest | Listed): Uint8Array => Buffer.from(JSON.stringify(value))
+export const jsonBody = (value: Wait | ListRequest | Listed | ServerHello): Uint8Array => Buffer.from(JSON.stringify(value))
 
 export const textOf = ({ buffer, byteOffset, byteLength }: Uint8Array): string =>
   Buffer.from(buffer, byteOffset, byteLength).toString()
@@ -77,6 +92,8 @@ export interface Link {
   readonly name: string
   /** Rises with everything that arrives: a server that is slow is not silent. */
   readonly heard: number
+  /** Whether another member may take over at any moment. */
+  readonly hasOthers?: boolean
   /**
    * Calls `done` once, and not during this call.
    *

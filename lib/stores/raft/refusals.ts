@@ -1,5 +1,6 @@
 import { AlonceError, type ErrorCode } from '../../errors.ts'
 import type { Refused } from './codec.ts'
+import { Stranger } from './known-cluster.ts'
 import type { Outcome, Unanswered } from './protocol.ts'
 
 /** Why a request has no reply: as the connection, the member or the state machine says. */
@@ -15,7 +16,7 @@ const FAILURES: { readonly [outcome in Failure['outcome']]: readonly [ErrorCode,
   unanswered: ['STORE_UNAVAILABLE', 'does not answer', 'Is alonce serve running there?'],
   unknown: ['STORE_UNAVAILABLE', 'does not know what has become of the request', LATER],
   expired: ['STORE_UNAVAILABLE', 'has received the request too late', LATER],
-  'not-leader': ['STORE_UNAVAILABLE', 'is starting or stopping', LATER],
+  'not-leader': ['STORE_UNAVAILABLE', 'has no leader', 'Try again later. If it lasts, alonce status says why.'],
   overloaded: ['STORE_UNAVAILABLE', 'has more requests than it can serve', LATER],
   'disk-full': ['STORE_UNAVAILABLE', 'has no room on its disk', 'It continues by itself when there is room.'],
   recovering: ['STORE_UNAVAILABLE', 'was restored from a backup, and grants nothing until all earlier leases have ended', LATER],
@@ -25,6 +26,7 @@ const FAILURES: { readonly [outcome in Failure['outcome']]: readonly [ErrorCode,
 
 export function failureError(server: string, { outcome, cause, retryAfterMs }: Failure, maybeApplied: boolean): AlonceError {
   const [code, what, remedy] = FAILURES[outcome]
+  if (cause instanceof Stranger) return new AlonceError(code, cause.message, { maybeApplied })
   const reason = (cause as { readonly code?: string } | undefined)?.code
   return new AlonceError(code, `${server} ${what}${reason ? ` (${reason})` : ''}. ${remedy}`, {
     cause,

@@ -1,8 +1,19 @@
-import type { ClientRequest, IncomingMessage } from 'node:http'
+import type { ClientRequest } from 'node:http'
 import type { Socket } from 'node:net'
-import { type Endpoint, get, refusalOf } from './endpoint.ts'
+import { readable } from '../../check.ts'
+import { addressList, type Endpoint, get, refusalOf } from './endpoint.ts'
 import { type Frame, FrameReader, FrameWriter, MAX_ANSWER_BYTES } from './frames.ts'
-import { CLUSTER_HEADER, CONNECT_PATH, type Link, OUTCOMES, PROTOCOL, REQUEST_KINDS, type RequestKind } from './protocol.ts'
+import {
+  CONNECT_PATH,
+  helloIn,
+  type Link,
+  OUTCOMES,
+  PROTOCOL,
+  REQUEST_KINDS,
+  type RequestKind,
+  type ServerHello,
+  textOf,
+} from './protocol.ts'
 
 type Done = Parameters<Link['send']>[2]
 
@@ -23,15 +34,27 @@ export class SocketLink implements Link {
   readonly #pending = new Map<number, Frame & { readonly done: Done }>()
   #connection: Connection | undefined
   #lastId = 0
-  #clusterId: string | undefined
+  readonly #meet: (hello: ServerHello) => Error | undefined
+  /** Of the open connection. */
+  hello: ServerHello | undefined
 
-  constructor(endpoint: Endpoint) {
+  /** `meet` may refuse a server before anything is sent to it. */
+  constructor(endpoint: Endpoint, meet: (hello: ServerHello) => Error | undefined) {
+    this.#meet = meet
     this.#endpoint = endpoint
     this.name = endpoint.name
   }
 
+  get member(): string | undefined {
+    return this.hello && `${this.hello.clusterId}/${this.hello.memberId}`
+  }
+
+  get owesAnswers(): boolean {
+    return [...this.#pending.values()].some(({ code }) => REQUEST_KINDS[code] !== 'wait')
+  }
+
   send(kind: RequestKind, body: Uint8Array, done: Done): () => boolean {
-    const id = (this.#lastId + 1) % IDS
+    const id = (this.#lastId % IDS) + 1
     const request = { id, code: REQUEST_KINDS.indexOf(kind), body, done }
     this.#lastId = id
     this.#pending.set(id, request)
@@ -54,11 +77,15 @@ export class SocketLink implements Link {
     const connection = { upgrade }
     upgrade.on('error', (error) => this.#fail(connection, error))
     upgrade.on('response', (response) => this.#fail(connection, refusalOf(this.#endpoint, response)))
-    upgrade.on('upgrade', (hello, socket) => this.#open(connection, hello, socket))
+    upgrade.on('upgrade', (response, socket, head) => {
+      if (this.#greet(helloIn(response))) this.#open(connection, socket, head)
+      else socket.destroy()
+    })
+    upgrade.on('socket', (socket) => socket.unref())
     return connection
   }
 
-  #open(connection: Connection, hello: IncomingMessage, socket: Socket): void {
+  #open(connection: Connection, socket: Socket, head: Buffer): void {
     const reader = new FrameReader(MAX_ANSWER_BYTES)
     connection.open = { socket, writer: new FrameWriter(socket) }
     socket.setNoDelay().setKeepAlive(true, KEEP_ALIVE_MS).unref()
@@ -67,8 +94,7 @@ export class SocketLink implements Link {
       this.#fail(connection, Object.assign(new Error('The connection was closed'), { code: 'ECONNRESET' })),
     )
     socket.on('data', (chunk: Buffer) => this.#receive(reader.read(chunk)))
-    this.heard++
-    this.#recognise(String(hello.headers[CLUSTER_HEADER]))
+    this.#receive(reader.read(head))
     for (const request of this.#pending.values()) connection.open.writer.write(request)
   }
 
@@ -76,26 +102,26 @@ export class SocketLink implements Link {
     this.heard++
     if (!frames) this.reset(new Error('An answer is too large'))
     for (const { id, code, time, body } of frames ?? []) {
+      if (id === 0) this.#greet(readable(() => JSON.parse(textOf(body))))
       const request = this.#pending.get(id)
       this.#pending.delete(id)
       request?.done({ outcome: OUTCOMES[code] ?? 'unknown', time, body })
     }
   }
 
-  /** No error: after a restore the clients must go on. */
-  #recognise(clusterId: string): void {
-    const before = this.#clusterId ?? clusterId
-    this.#clusterId = clusterId
-    if (before === clusterId) return
-    process.emitWarning(
-      `${this.name} was cluster ${before} and is ${clusterId} now. Unless a backup was restored, the server has lost its folder, or two servers share this address: what has run may run again.`,
-      { type: 'AlonceWarning', code: 'ALONCE_OTHER_CLUSTER' },
-    )
+  #greet(said: unknown): boolean {
+    const hello = said as ServerHello
+    const isWhole = readable(() => hello.members.map((member) => addressList('members', [member])))
+    const objection = isWhole ? this.#meet(hello) : new Error('The server has not said who it is')
+    if (objection) this.reset(objection)
+    else this.hello = hello
+    return !objection
   }
 
   #fail(connection: Connection, cause: Error): void {
     if (connection !== this.#connection) return
     this.#connection = undefined
+    this.hello = undefined
     ;(connection.open?.socket ?? connection.upgrade).destroy()
     const requests = [...this.#pending.values()]
     this.#pending.clear()

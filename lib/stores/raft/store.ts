@@ -1,15 +1,18 @@
 import { refuseUnknown } from '../../check.ts'
+import { configInvalid } from '../../errors.ts'
 import { type CallOptions, callSettings } from '../call-options.ts'
 import type { Store } from '../store.ts'
 import { RaftClient } from './client.ts'
-import { endpointOf } from './endpoint.ts'
-import { SocketLink } from './socket-link.ts'
+import { ClusterLink } from './cluster-link.ts'
+import { endpointsOf } from './endpoint.ts'
 
 export interface RaftStoreOptions extends CallOptions {
-  /** Where `alonce serve` listens: `['127.0.0.1:7420']`. One address: in this release a server runs alone. */
+  /** Where `alonce serve` listens: `['a:7420', 'b:7420', 'c:7420']`, all of one cluster. It learns the other members by itself. */
   readonly servers: readonly string[]
   /** The server's `clientSecret`, or its `secret`. Default: none. */
   readonly secret?: string | undefined
+  /** Connect with TLS. `ca`: the authority of the servers' certificates, as PEM; `{}` trusts the system's. Default: no TLS. */
+  readonly tls?: { readonly ca?: string | undefined } | undefined
 }
 
 export interface RaftStore extends Store, AsyncDisposable {
@@ -26,6 +29,11 @@ export interface RaftStore extends Store, AsyncDisposable {
  * @throws AlonceError `CONFIG_INVALID`
  */
 export function raftStore(options: RaftStoreOptions): RaftStore {
-  refuseUnknown(options, 'raftStore', ['servers', 'secret', 'requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
-  return new RaftClient({ ...callSettings(options), link: new SocketLink(endpointOf(options.servers, options.secret)) })
+  refuseUnknown(options, 'raftStore', ['servers', 'secret', 'tls', 'requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
+  const { servers, secret, tls } = options
+  if (tls !== undefined) refuseUnknown(tls, 'tls', ['ca'])
+  if (tls?.ca !== undefined && !String(tls.ca).includes('-----BEGIN'))
+    throw configInvalid('tls', 'must have PEM as its ca, not the name of a file.')
+  const settings = callSettings(options)
+  return new RaftClient({ ...settings, link: new ClusterLink(endpointsOf(servers, { secret, tls }), settings.runtime.timer) })
 }

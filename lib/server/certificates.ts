@@ -1,0 +1,73 @@
+import { X509Certificate } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { createSecureContext } from 'node:tls'
+import { configInvalid } from '../errors.ts'
+import { DAY_MS } from '../records/time.ts'
+import type { ServerEvent, TlsFiles } from './options.ts'
+
+const WARNING_DAYS = [0, 1, 7, 30]
+
+export interface Certificate {
+  /** The contents of the files. */
+  readonly pem: TlsFiles
+  readonly subject: string
+  readonly endsAtMs: number
+}
+
+/** @throws AlonceError `CONFIG_INVALID` */
+export async function readCertificate(files: TlsFiles, known?: Certificate): Promise<Certificate> {
+  try {
+    const [cert = '', key = '', ca = ''] = await Promise.all(
+      [files.cert, files.key, files.ca].map((path) => readFile(path, 'utf8')),
+    )
+    if (known?.pem.cert === cert && known.pem.key === key && known.pem.ca === ca) return known
+    const [{ subject = '', validTo }] = [new X509Certificate(cert), new X509Certificate(ca)]
+    if (key === '') throw new Error('the key is empty')
+    createSecureContext({ cert, key, ca })
+    return { pem: { cert, key, ca }, subject: subject.replaceAll('\n', ', '), endsAtMs: Date.parse(validTo) }
+  } catch (error) {
+    throw configInvalid(
+      'tls',
+      `must name three PEM files: a certificate, its key, and the authority (${(error as Error).message}).`,
+    )
+  }
+}
+
+/** This member's certificate, as its files have it now. */
+export class Certificates {
+  current: Certificate
+  readonly #files: TlsFiles
+  readonly #report: (event: ServerEvent) => void
+  #warnedDays: number | undefined
+  #failures = 0
+
+  constructor(files: TlsFiles, first: Certificate, report: (event: ServerEvent) => void) {
+    this.#files = files
+    this.current = first
+    this.#report = report
+  }
+
+  /** Reads the files again, and warns of the end. @returns whether there is a new certificate */
+  async refresh(nowMs: number): Promise<boolean> {
+    const before = this.current
+    try {
+      this.current = await readCertificate(this.#files, before)
+      this.#failures = 0
+    } catch (error) {
+      // Not at the first time: certificate and key are replaced one after the other.
+      if (++this.#failures === 2) this.#tell(`The old certificate stays in use. ${(error as Error).message}`)
+    }
+    const { subject, endsAtMs } = this.current
+    const end = `${subject} ${endsAtMs > nowMs ? 'ends' : 'has ended'} on ${new Date(endsAtMs).toISOString().slice(0, 10)}`
+    if (this.current !== before) this.#tell(`The new certificate is in use. ${end}.`)
+    const days = WARNING_DAYS.find((left) => endsAtMs - nowMs <= left * DAY_MS)
+    if (days !== undefined && days !== this.#warnedDays)
+      this.#tell(`The certificate ${end}. Replace ${this.#files.cert}: it is read again at once.`)
+    this.#warnedDays = days
+    return this.current !== before
+  }
+
+  #tell(message: string): void {
+    this.#report({ event: 'certificate', message })
+  }
+}

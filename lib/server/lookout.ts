@@ -1,0 +1,64 @@
+import type { RaftNode } from '../raft/node/node.ts'
+import { diskFull, noLeader, otherMembers, paused } from './mistakes.ts'
+import type { ServerEvent } from './options.ts'
+import { freeBytesIn, membersOf, otherLeader, type Surroundings } from './status.ts'
+
+/** An election, or the replay of the log, is over by then. */
+const SETTLED_LOOKS = 8
+
+/** Tells the operator what has changed, once. */
+export class Lookout {
+  readonly #node: RaftNode
+  readonly #surroundings: Surroundings
+  readonly #report: (event: ServerEvent) => void
+  #looks = 0
+  #leader: string | undefined
+  #looksWithoutLeader = 0
+  #complaint: string | undefined
+  #fullLooks = 0
+
+  constructor(node: RaftNode, surroundings: Surroundings, report: (event: ServerEvent) => void) {
+    this.#node = node
+    this.#surroundings = surroundings
+    this.#report = report
+  }
+
+  look(pausedMs: number): void {
+    if (pausedMs > 0) this.#report({ event: 'paused', message: paused(pausedMs, otherLeader(this.#node)) })
+    if (this.#node.group.members.length > 1) this.#lookAtLeader()
+    if (++this.#looks === SETTLED_LOOKS) this.#lookAtMembers()
+    void this.#lookAtDisk()
+  }
+
+  #lookAtLeader(): void {
+    const members = membersOf(this.#node, this.#surroundings.transport)
+    const leader = members.find(({ leads }) => leads)?.name
+    if (leader !== undefined && leader !== this.#leader) this.#report({ event: 'leader', message: `${leader} leads.` })
+    this.#leader = leader
+    this.#looksWithoutLeader = leader === undefined ? this.#looksWithoutLeader + 1 : 0
+    const message = this.#looksWithoutLeader >= SETTLED_LOOKS ? noLeader(members) : undefined
+    if (message !== undefined && message !== this.#complaint) this.#report({ event: 'no-leader', message })
+    this.#complaint = message
+  }
+
+  #lookAtMembers(): void {
+    const given = this.#surroundings.transport.members.toSorted().join(', ')
+    const recorded = this.#node.group.members
+      .map(({ address }) => address)
+      .sort()
+      .join(', ')
+    if (given !== '' && given !== recorded) this.#report({ event: 'members', message: otherMembers(given, recorded) })
+  }
+
+  /** At the second look: a leader has handed over by then. */
+  async #lookAtDisk(): Promise<void> {
+    const { data, neededBytes } = this.#surroundings
+    if (neededBytes === undefined) {
+      if (this.#fullLooks >= 2) this.#report({ event: 'disk-free', message: `There is room in ${data} again. Writes go on.` })
+      this.#fullLooks = 0
+    } else if (++this.#fullLooks === 2) {
+      const freeBytes = await freeBytesIn(data)
+      this.#report({ event: 'disk-full', message: diskFull({ data, freeBytes, neededBytes }, otherLeader(this.#node)) })
+    }
+  }
+}

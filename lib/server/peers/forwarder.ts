@@ -1,0 +1,62 @@
+import type { RaftNode } from '../../raft/node/node.ts'
+import { sleep, systemRuntime } from '../../runtime.ts'
+import type { Answer, RequestKind } from '../../stores/raft/protocol.ts'
+import { SocketLink } from '../../stores/raft/socket-link.ts'
+import type { Ask } from '../connections.ts'
+import { bare } from '../service.ts'
+import type { Transport } from './transport.ts'
+
+/** Together longer than an election. */
+const TRIES = 40
+const PAUSE_MS = 25
+const SILENCE_MS = 6000
+
+/** Passes the requests of HTTP clients on to the leader, whole, so that any load balancer will do. */
+export class Forwarder {
+  readonly #node: RaftNode
+  readonly #transport: Transport
+  readonly #here: Ask
+  #address: string | undefined
+  #link: SocketLink | undefined
+
+  constructor(node: RaftNode, transport: Transport, here: Ask) {
+    this.#node = node
+    this.#transport = transport
+    this.#here = here
+  }
+
+  /** Sends again only what was certainly not applied. */
+  async ask(kind: RequestKind, body: Uint8Array): Promise<Answer> {
+    for (let tries = 1; ; tries++) {
+      this.follow()
+      const link = this.#link
+      const answer = await (link ? passOn(link, kind, body) : new Promise<Answer>((resolve) => this.#here(kind, body, resolve)))
+      if (answer.outcome !== 'not-leader' || tries === TRIES || this.#node.group.members.length === 1) return answer
+      await sleep(systemRuntime.timer, PAUSE_MS)
+    }
+  }
+
+  /** What waits at a former leader is answered now. */
+  follow(): void {
+    const { id, lead, group } = this.#node
+    const address = lead === id ? undefined : this.#transport.addressOf(lead)
+    if (address === this.#address) return
+    this.#link?.reset(new Error('Another member leads'))
+    this.#address = address
+    this.#link = undefined
+    if (address === undefined) return
+    this.#link = new SocketLink(this.#transport.endpointAt(address), ({ clusterId }) =>
+      clusterId === group.clusterId ? undefined : new Error('Another cluster'),
+    )
+  }
+}
+
+function passOn(link: SocketLink, kind: RequestKind, body: Uint8Array): Promise<Answer> {
+  return new Promise((resolve) => {
+    const cancel = systemRuntime.timer.after(SILENCE_MS, () => link.reset(new Error('The leader is silent')), 'background')
+    link.send(kind, body, (answer) => {
+      cancel()
+      resolve(answer.outcome === 'unanswered' ? bare(answer.wasSent && kind === 'execute' ? 'unknown' : 'not-leader') : answer)
+    })
+  })
+}

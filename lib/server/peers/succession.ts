@@ -1,0 +1,32 @@
+import { type MemberId, NONE } from '../../raft/core/entry.ts'
+import type { RaftNode } from '../../raft/node/node.ts'
+import { sleep, type Timer } from '../../runtime.ts'
+
+/** Longer than a pre-vote takes in one data centre. */
+const TURN_MS = 15
+const TURNS = 8
+const HAND_OVER_STEPS = 100
+
+/**
+ * The leader's process has ended, so nobody has to wait for a timeout. The survivors stand in turns, or they would split the vote; the
+ * first may have the shorter log. A false alarm does no harm: the others refuse the pre-vote.
+ */
+export async function succeed(node: RaftNode, ended: MemberId, timer: Timer): Promise<void> {
+  const { term, lead, configuration } = node.status()
+  if (lead !== ended) return
+  const survivors = configuration.voters.filter((id) => id !== ended)
+  for (let turn = 0; turn < TURNS && node.status().term === term; turn++) {
+    node.forgetLeader({ stand: survivors[turn % survivors.length] === node.id })
+    await sleep(timer, TURN_MS)
+  }
+}
+
+/** Before a stop. Resolves when another member leads, or none can. */
+export async function handOver(node: RaftNode, timer: Timer): Promise<void> {
+  const { lead, configuration } = node.status()
+  if (lead !== node.id || configuration.voters.length === 1 || node.failure) return
+  for (let step = 0; step < HAND_OVER_STEPS && [node.id, NONE].includes(node.status().lead); step++) {
+    node.handOver()
+    await sleep(timer, TURN_MS)
+  }
+}

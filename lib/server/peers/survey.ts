@@ -1,0 +1,42 @@
+import { AlonceError } from '../../errors.ts'
+import { type FolderIdentity, IDENTITY_FILE, readIdentity } from '../../raft/group/identity-file.ts'
+import { addressesOf, type Hello } from '../../raft/group/peers.ts'
+import type { GroupRecord } from '../../raft/group/record.ts'
+import type { Disk } from '../../raft/log/disk.ts'
+import { otherCluster, twin } from '../mistakes.ts'
+import type { Transport } from './transport.ts'
+
+export const identityOn = async (disk: Disk): Promise<FolderIdentity | undefined> =>
+  (await disk.list()).includes(IDENTITY_FILE) ? readIdentity(disk) : undefined
+
+/** Who runs at the addresses that were given, that `group` has, and that its members know now. Each under the address that was asked. */
+export async function survey(transport: Transport, group: GroupRecord, except?: string): Promise<readonly Hello[]> {
+  const asked = new Set([except])
+  const look = async (address: string): Promise<readonly Hello[]> => {
+    if (asked.has(address)) return []
+    asked.add(address)
+    const hello = await transport.ask(address).catch(() => undefined)
+    if (!hello) return []
+    return [{ ...hello, address }, ...(hello.group?.clusterId === group.clusterId ? await lookAround(hello.group) : [])]
+  }
+  const lookAround = async (known: GroupRecord): Promise<readonly Hello[]> =>
+    (await Promise.all(addressesOf(transport, known).map(look))).flat()
+  return await lookAround(group)
+}
+
+/** Before a folder that has served says a word. @throws AlonceError if it is a copy, or the given members are all of another cluster */
+export async function refuseWrongFolder(
+  disk: Disk,
+  transport: Transport,
+  own: { readonly data: string; readonly address: string },
+): Promise<void> {
+  const { seat, diskId } = (await identityOn(disk)) ?? {}
+  if (!seat) return
+  const { clusterId } = seat.group
+  const running = await survey(transport, seat.group, own.address)
+  const original = running.find((other) => other.diskId === diskId)
+  if (original) throw new AlonceError('STORE_UNAVAILABLE', twin(own.data, original))
+  if (running.some(({ group }) => group?.clusterId === clusterId)) return
+  const foreign = running.find(({ group, address }) => group && addressesOf(transport, undefined).includes(address))
+  if (foreign) throw new AlonceError('STORE_SCHEMA', otherCluster(foreign, clusterId))
+}

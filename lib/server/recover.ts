@@ -1,0 +1,80 @@
+import { access, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { AlonceError } from '../errors.ts'
+import { after, isConfChange } from '../raft/core/entry.ts'
+import { type Seat, writeIdentity } from '../raft/group/identity-file.ts'
+import { randomId } from '../raft/group/record.ts'
+import { type Disk, nodeDisk } from '../raft/log/disk.ts'
+import { lockFolder } from '../raft/log/folder.ts'
+import { isBatch } from '../raft/node/applier.ts'
+import { readParts } from '../raft/node/open.ts'
+import { endpointAt } from '../stores/raft/endpoint.ts'
+import { backupBytes } from './backup.ts'
+import { readCertificate } from './certificates.ts'
+import { OFFLINE } from './member.ts'
+import { folderError } from './mistakes.ts'
+import type { ServerSettings } from './options.ts'
+import { identityOn, survey } from './peers/survey.ts'
+import { Transport } from './peers/transport.ts'
+import { type Restored, restoreBackup } from './restore.ts'
+import { RecordMachine } from './state/machine.ts'
+
+/**
+ * The majority is lost for good: one member's folder goes on as a new cluster. It makes a backup of itself, gives up its seat, and is
+ * restored from that backup. If it is interrupted, it can be run again.
+ *
+ * @throws AlonceError
+ */
+export async function recoverFolder(settings: ServerSettings): Promise<Restored> {
+  const path = join(settings.data, 'recovery.backup')
+  await unseat(settings, path).catch((error) => {
+    throw folderError(settings.data, error)
+  })
+  const restored = await restoreBackup(path, { ...settings, name: undefined })
+  await rm(path)
+  return restored
+}
+
+async function unseat(settings: ServerSettings, path: string): Promise<void> {
+  await access(settings.data)
+  const disk = await nodeDisk(settings.data)
+  const lock = await lockFolder(settings.data)
+  try {
+    const identity = await identityOn(disk)
+    if (identity?.isRestored && !identity.seat) return
+    if (!identity?.seat) throw nothingIn(settings.data)
+    await writeFile(path, await lastState(disk, identity.seat, settings), { mode: 0o600, flush: true })
+    await disk.syncDirectory()
+    await writeIdentity(disk, { name: identity.name, diskId: randomId(OFFLINE.random), isRestored: true })
+  } finally {
+    await lock.release()
+  }
+}
+
+/** With the entries that this member did not know to be committed: the leader may have acknowledged them. */
+async function lastState(disk: Disk, seat: Seat, settings: ServerSettings): Promise<Iterable<Uint8Array>> {
+  const machine = new RecordMachine()
+  const { log, state, at } = await readParts({ ...OFFLINE, ...seat, disk, machine, start: 'resume' })
+  try {
+    if (at.index === 0) throw nothingIn(settings.data)
+    for (const entry of log.entries(after(at.index), after(log.lastIndex))) {
+      if (isBatch(entry)) state.apply(entry.data, entry.index)
+      else if (isConfChange(entry)) state.applyChange(entry.data)
+    }
+  } finally {
+    await log.close()
+  }
+  const { clusterId } = state.group
+  const access = { secret: settings.secret, tls: settings.tls && (await readCertificate(settings.tls)).pem }
+  const running = await survey(new Transport(settings, (address) => endpointAt(address, access)), state.group)
+  const alive = running.find(({ group }) => group?.clusterId === clusterId)
+  if (alive) {
+    const message = `Member ${alive.name} of this cluster is running at ${alive.address}. Nothing was changed. Start this member again, or stop all others for good.`
+    throw new AlonceError('STORE_UNAVAILABLE', message)
+  }
+  const head = { clusterId, index: log.lastIndex, timeMs: state.timeMs, version: state.version, records: machine.size }
+  return backupBytes(head, machine.snapshot())
+}
+
+const nothingIn = (data: string): AlonceError =>
+  new AlonceError('STORE_NOT_FOUND', `${data} has no records of a cluster. Take another member's folder, or restore a backup.`)

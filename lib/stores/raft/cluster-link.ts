@@ -1,0 +1,96 @@
+import type { Timer } from '../../runtime.ts'
+import { type Endpoint, endpointAt } from './endpoint.ts'
+import { KnownCluster } from './known-cluster.ts'
+import { type Link, NO_BODY, type RequestKind } from './protocol.ts'
+import { SocketLink } from './socket-link.ts'
+
+const LOOK_EVERY_MS = 50
+/** So the others are asked after 250 ms of silence at the latest. */
+const SILENT_LOOKS = 4
+const PROBE_MS = 2000
+
+/**
+ * Sends everything to the member that it takes for the leader. When that one refuses, fails or is silent, all others are asked for the
+ * time, which only a leader tells. The old connection stays until another has answered: a leader that is only slow keeps its requests.
+ */
+export class ClusterLink implements Link {
+  readonly name: string
+  readonly #given: readonly [Endpoint, ...Endpoint[]]
+  readonly #timer: Timer
+  readonly #cluster: KnownCluster
+  readonly #links = new Map<string, SocketLink>()
+  readonly #probed = new Set<SocketLink>()
+  #leader: SocketLink
+  #isLooking = false
+
+  constructor(given: readonly [Endpoint, ...Endpoint[]], timer: Timer) {
+    this.name = [given[0].name, ...given.slice(1).map(({ address }) => address)].join(',')
+    this.#given = given
+    this.#timer = timer
+    this.#cluster = new KnownCluster(given.map(({ address }) => address))
+    this.#leader = this.#linkTo(given[0].address)
+  }
+
+  get heard(): number {
+    return this.#leader.heard
+  }
+
+  get hasOthers(): boolean {
+    return this.#cluster.addresses.length > 1
+  }
+
+  send(kind: RequestKind, body: Uint8Array, done: Parameters<Link['send']>[2]): () => boolean {
+    const link = this.#leader
+    if (kind === 'wait') return link.send(kind, body, done)
+    if (!this.#isLooking && this.hasOthers) this.#look(link.heard, 0)
+    return link.send(kind, body, (answer) => {
+      if (answer.outcome !== 'done' && link === this.#leader) this.#search()
+      done(answer)
+    })
+  }
+
+  reset(cause: Error): void {
+    for (const link of this.#links.values()) link.reset(cause)
+  }
+
+  #look(heard: number, silentLooks: number): void {
+    const look = (): void => {
+      this.#isLooking = false
+      if (!this.#leader.owesAnswers) return
+      const looks = this.heard === heard ? silentLooks + 1 : 0
+      if (looks >= SILENT_LOOKS) this.#search()
+      this.#look(this.heard, looks)
+    }
+    this.#isLooking = true
+    this.#timer.after(LOOK_EVERY_MS, look, 'background')
+  }
+
+  #search(): void {
+    for (const address of this.#cluster.addresses) {
+      const link = this.#linkTo(address)
+      if (link !== this.#leader && !this.#probed.has(link)) this.#probe(link)
+    }
+  }
+
+  #probe(link: SocketLink): void {
+    const cancel = this.#timer.after(PROBE_MS, () => link.reset(new Error('The member is silent')), 'background')
+    this.#probed.add(link)
+    link.send('read', NO_BODY, ({ outcome }) => {
+      cancel()
+      this.#probed.delete(link)
+      const former = this.#leader
+      // One member may have two addresses.
+      if (outcome !== 'done' || link.member === former.member || !this.#cluster.includes(link.hello)) return
+      this.#leader = link
+      former.reset(new Error('Another member leads'))
+    })
+  }
+
+  #linkTo(address: string): SocketLink {
+    const link =
+      this.#links.get(address) ??
+      new SocketLink(endpointAt(address, this.#given[0]), (hello) => this.#cluster.meet(address, hello))
+    this.#links.set(address, link)
+    return link
+  }
+}

@@ -1,0 +1,53 @@
+import type { ServerHello } from './protocol.ts'
+
+/** A server that must get no request. */
+export class Stranger extends Error {}
+
+/** Which cluster a client works with, and where its members are. Two clusters would both grant the same lock. */
+export class KnownCluster {
+  /** Those that were given, and those that the cluster has told. */
+  addresses: readonly string[]
+  readonly #given: readonly string[]
+  #known: ServerHello | undefined
+
+  constructor(given: readonly string[]) {
+    this.#given = given
+    this.addresses = given
+  }
+
+  includes(hello: ServerHello | undefined): boolean {
+    return hello?.clusterId === this.#known?.clusterId
+  }
+
+  meet(address: string, hello: ServerHello): Stranger | undefined {
+    const stranger = this.includes(hello) ? undefined : this.#objection(address, hello)
+    if (stranger) return stranger
+    if (this.#known && !this.includes(hello)) warn(address, this.#known, hello)
+    this.#known = hello
+    this.addresses = [...new Set([...this.#given, ...(hello.members.length > 1 ? hello.members : [])])]
+    return undefined
+  }
+
+  /** A client follows a cluster that was restored since, and never goes back. */
+  #objection(address: string, { clusterId, members, restoredAtMs }: ServerHello): Stranger | undefined {
+    if (this.addresses.length === 1 || restoredAtMs > (this.#known?.restoredAtMs ?? 0)) return undefined
+    if (this.#known)
+      return new Stranger(
+        `${address} belongs to cluster ${clusterId}, not to ${this.#known.clusterId}. If that is right, restart this process.`,
+      )
+    if (members.length > 1) return undefined
+    return new Stranger(`${address} runs alone. Name only one server, or start them as one cluster with --members.`)
+  }
+}
+
+function warn(address: string, before: ServerHello, { clusterId, restoredAtMs }: ServerHello): void {
+  const why =
+    restoredAtMs > before.restoredAtMs ? 'It was restored' : 'The server has lost its folder, or two servers share this address'
+  process.emitWarning(
+    `${address} is cluster ${clusterId} now, no longer ${before.clusterId}. ${why}: what has run may run again.`,
+    {
+      type: 'AlonceWarning',
+      code: 'ALONCE_OTHER_CLUSTER',
+    },
+  )
+}

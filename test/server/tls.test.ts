@@ -1,0 +1,63 @@
+import { exec } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+import { lockKey } from '../../lib/records/key.ts'
+import { DAY_MS } from '../../lib/records/time.ts'
+import { Certificates, readCertificate } from '../../lib/server/certificates.ts'
+import { raftStore } from '../../lib/server/index.ts'
+import { askHello } from '../../lib/server/peers/hello.ts'
+import { endpointAt } from '../../lib/stores/raft/endpoint.ts'
+import { openStore } from '../../lib/stores/url.ts'
+import { pay, three } from './cluster.ts'
+import { newFolder } from './running.ts'
+
+const page = readFileSync(join(import.meta.dirname, '../../docs/operate/cluster.md'), 'utf8')
+
+/** By the commands of the operators' page. */
+async function authority(days: number) {
+  const cwd = newFolder()
+  const [found = '', sign = ''] = page.match(/^openssl req (.*\\\n)*.*/gm) ?? []
+  const issue = (lasting: number) => promisify(exec)(sign.replace('-days 365', `-days ${lasting}`), { cwd })
+  await promisify(exec)(found, { cwd })
+  await issue(days)
+  return { issue, files: { cert: join(cwd, 'a.pem'), key: join(cwd, 'a.key'), ca: join(cwd, 'ca.pem') } }
+}
+
+test('members need a certificate of the authority, clients none; one near its end is named, and renewed without a restart', async () => {
+  const { files, issue } = await authority(5)
+  const { members, url } = await three(Object.entries(files).flatMap(([name, path]) => [`--tls-${name}`, path]))
+  const [{ address, running }] = members
+  await using store = await openStore(`${url.replace('raft', 'rafts')}?ca=${files.ca}`, { requestTimeoutMs: 60_000 })
+  expect(await pay(store, 'first')).toBe('first')
+
+  const [{ pem }, { pem: foreign }] = [await readCertificate(files), await readCertificate((await authority(5)).files)]
+  const hello = (tls: object) => askHello(endpointAt(address, { tls: { ...tls, ca: pem.ca } })).catch(String)
+  await expect.poll(() => hello(pem)).toMatchObject({ name: 'a' })
+  for (const tls of [{}, foreign]) await expect.poll(() => hello(tls)).toContain('does not accept')
+  const distrusting = raftStore({ servers: [address], tls: { ca: foreign.ca } })
+  await expect(distrusting.read(lockKey('a'), { timeoutMs: 500 })).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+
+  await running.prints(
+    new RegExp(`The certificate CN=a ends on \\d{4}-\\d\\d-\\d\\d. Replace ${files.cert}: it is read again at once`),
+  )
+  await issue(365)
+  await running.prints(/The new certificate is in use/)
+  const shown = await promisify(exec)(`openssl s_client -connect ${address} < /dev/null`)
+  expect(shown.stdout).toContain(readFileSync(files.cert, 'utf8'))
+  expect(await pay(store, 'second')).toBe('first')
+})
+
+test('it warns 30, 7 and 1 days before the end, and at the end; a damaged file changes nothing', async () => {
+  const { files } = await authority(40)
+  const first = await readCertificate(files)
+  const warned: number[] = []
+  let daysLeft = 40
+  const certificates = new Certificates(files, first, () => warned.push(daysLeft))
+  for (; daysLeft > -3; daysLeft--) await certificates.refresh(first.endsAtMs - daysLeft * DAY_MS)
+  expect(warned).toEqual([30, 7, 1, 0])
+  writeFileSync(files.key, '')
+  expect(await certificates.refresh(0)).toBe(false)
+  expect(certificates.current).toBe(first)
+})
