@@ -21,6 +21,7 @@ interface Contender {
 interface Sample {
   readonly ms: number
   readonly cpuMicros: number
+  readonly aloneMicros: number
 }
 
 const BARE = 'two bare requests'
@@ -43,16 +44,18 @@ await reportToParent(async ({ urls, rounds, calls }: DatabasesWish): Promise<Dat
 
 async function measure(act: Act, calls: number, name: string): Promise<Sample> {
   const times: number[] = []
+  const atFirst = process.cpuUsage()
   for (let call = 0; call < calls / 10; call++) {
     const startedAt = performance.now()
     await act(`${name}-alone-${call}`)
     times.push(performance.now() - startedAt)
   }
+  const alone = process.cpuUsage(atFirst)
   const before = process.cpuUsage()
   for (let call = 0; call < calls; call += AT_ONCE)
     await Promise.all(Array.from({ length: AT_ONCE }, (_, at) => act(`${name}-${call + at}`)))
   const { user, system } = process.cpuUsage(before)
-  return { ms: median(times), cpuMicros: (user + system) / calls }
+  return { ms: median(times), cpuMicros: (user + system) / calls, aloneMicros: (alone.user + alone.system) / times.length }
 }
 
 function figures(samples: ReadonlyMap<Contender, readonly Sample[]>): DatabaseFigure[] {
@@ -67,6 +70,7 @@ function figures(samples: ReadonlyMap<Contender, readonly Sample[]>): DatabaseFi
       ms: spreadOf(measured.map(({ ms }) => ms)),
       cpuMicros: spreadOf(measured.map(({ cpuMicros }) => cpuMicros)),
       timeRatio: ratio(({ ms }) => ms),
+      aloneRatio: ratio(({ aloneMicros }) => aloneMicros),
       cpuRatio: ratio(({ cpuMicros }) => cpuMicros),
     }
   })

@@ -17,6 +17,8 @@ export interface DatabaseFigure {
   /** Both as multiples of two bare requests. There are none to a memory. */
   readonly timeRatio: Spread | undefined
   readonly cpuRatio: Spread | undefined
+  /** Processor time again, one after the other: no call shares a statement with another. */
+  readonly aloneRatio: Spread | undefined
 }
 
 export interface DatabaseFault {

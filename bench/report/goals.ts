@@ -36,7 +36,7 @@ function databaseGoals({ databases = [] }: Results): Goal[] {
   if (!ratio || !inMemory) return []
   return [
     {
-      what: 'Processor time of a guarded call on PostgreSQL ÷ two bare queries',
+      what: 'Processor time of a guarded call on PostgreSQL ÷ two bare queries, 20 at once',
       goal: '≤ 1.25',
       measured: spreadText(ratio),
       met: ratio.median <= 1.25,

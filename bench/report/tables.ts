@@ -89,14 +89,22 @@ function cpu({ cpu: found }: Results): string {
 
 function databases({ databases: found }: Results): string {
   if (!found) return ''
-  const rows = found.map(({ database, what, ms, cpuMicros, timeRatio, cpuRatio }) => [
+  const rows = found.map(({ database, what, ms, cpuMicros, timeRatio, cpuRatio, aloneRatio }) => [
     `${database}: ${what}`,
     timeRatio ? spreadText(timeRatio) : '–',
     cpuRatio ? spreadText(cpuRatio) : '–',
+    aloneRatio ? spreadText(aloneRatio) : '–',
     `${figure(ms.median)} ms`,
     `${figure(cpuMicros.median)} µs`,
   ])
-  const head = ['', 'time ÷ two bare requests', 'processor time ÷ two bare requests', 'time', 'processor time']
+  const head = [
+    '',
+    'time ÷ two bare requests',
+    'processor time ÷ two bare requests',
+    'the same, one at a time',
+    'time',
+    'processor time',
+  ]
   return `## PostgreSQL, Redis, SQLite\n\n${table(head, rows)}`
 }
 
