@@ -4,13 +4,17 @@
  * point. The code is not minified, so that stack traces are readable.
  */
 import { spawnSync } from 'node:child_process'
-import { readFileSync, rmSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import { bundleCommandLine } from './bundle-command-line.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const outdir = resolve(process.argv[2] ?? join(ROOT, 'dist'))
+
+// npm runs `prepare` also for the first `npx alonce` in a clone, and npm 10 for `pack --ignore-scripts`.
+const { npm_lifecycle_event: script, npm_command: command, npm_config_ignore_scripts: isIgnored } = process.env
+if (script === 'prepare' && (command === 'exec' || isIgnored) && existsSync(outdir)) process.exit()
 
 interface Manifest {
   readonly exports: { readonly [subpath: string]: string | { readonly '@alonce/source': string } }
