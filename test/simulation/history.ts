@@ -19,7 +19,10 @@ export class History {
   readonly #executions = new Map<number, Execution[]>()
   /** The model's states of each key, oldest first. */
   readonly #states = new Map<RecordKey, { readonly index: number; readonly state: KeyState }[]>()
+  readonly #releasers = new Set<string>()
   operations = 0
+  /** Late duplicates that took a free lock after their owner's release, because their sender's clock was ahead of the cluster's. */
+  lateGrants = 0
 
   get keys(): Iterable<RecordKey> {
     return this.#states.keys()
@@ -44,6 +47,8 @@ export class History {
     if (state !== before) append(this.#states, key, { index, state })
     append(this.#executions, index, execution)
     this.operations++
+    if (reply['outcome'] === 'released') this.#releasers.add(owner)
+    if (state.fence > before.fence && request.firstSentAtMs !== undefined && this.#releasers.has(owner)) this.lateGrants++
   }
 
   /** `committed`: the highest committed index when the request was sent. */

@@ -216,12 +216,15 @@ export class Host {
     this.disk.capacityBytes = capacityBytes
   }
 
-  /** Flips one bit on the disk while the process is down. */
+  /** Flips one bit on the disk while the process is down: often in the last write, where damage looks most like a torn one. */
   flip(): void {
     const names = this.disk.names().filter((name) => this.disk.content(name).length > 0)
     if (names.length === 0 || this.isUp) return
-    const name = this.#random.pick(names)
-    this.disk.flip(name, this.#random.below(this.disk.content(name).length * 8))
+    const newest = this.#random.happens(0.4) ? names.findLast((name) => name.endsWith('.log')) : undefined
+    const name = newest ?? this.#random.pick(names)
+    const content = this.disk.content(name)
+    const at = newest ? content.findLastIndex(Boolean) - this.#random.below(512) : this.#random.below(content.length)
+    this.disk.flip(name, Math.max(0, at) * 8 + this.#random.below(8))
     this.wasFlipped = true
   }
 }

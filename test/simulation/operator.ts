@@ -196,6 +196,8 @@ export class Operator {
     const { network, scheduler, profile } = this.#world
     const leader = this.#world.leader() ?? host
     host.slowness = (100 + draw * 300) / profile.diskMs
+    // During a write a leader proposes only whole batches.
+    if (host === leader) this.#world.burst(16, 2)
     scheduler.after(200 + lastsMs, () => {
       host.slowness = 1
     })

@@ -271,6 +271,7 @@ export class World {
     const counts = {
       ...this.counts,
       operations: this.#history.operations,
+      'late grants': this.#history.lateGrants,
       elections: this.invariants.elections,
       decided: this.invariants.highestApplied,
     }
