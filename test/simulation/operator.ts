@@ -46,6 +46,9 @@ export class Operator {
         leader.pausedUntil = scheduler.now + 100 + fault.lastsMs
         break
       }
+      case 'pause-then-fall':
+        this.#pauseThenFall(fault)
+        break
       case 'cut':
         network.cut(host.id, other.id)
         end(() => network.mend(host.id, other.id))
@@ -139,6 +142,22 @@ export class Operator {
     host.start()
     const startMs = 30 * this.#world.profile.diskMs
     this.#world.scheduler.after(startMs + draw * 60, () => this.#world.faultsEnded || this.#crash(host, { draw: 1, lastsMs }))
+  }
+
+  /** A short pause leaves the leader's time behind its followers'. It answers reads, and is replaced before a stamp reaches them. */
+  #pauseThenFall(fault: Fault): void {
+    const { network, scheduler } = this.#world
+    const leader = this.#world.leader()
+    if (!leader) return
+    const pauseMs = 70 + fault.draw * 25
+    network.entriesOnlyTo = 0
+    scheduler.after(15, () => {
+      leader.pausedUntil = scheduler.now + pauseMs
+    })
+    scheduler.after(15 + pauseMs + 25, () => {
+      network.entriesOnlyTo = undefined
+      if (!this.#world.faultsEnded) this.#isolate(leader, { lastsMs: 250, draw: 0.5 })
+    })
   }
 
   /** Restarts it several times within milliseconds, so that messages for one life arrive in the next. */

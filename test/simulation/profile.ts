@@ -108,7 +108,7 @@ function particular(theme: Theme, random: SeededRandom): Partial<Profile> {
       return {
         ...often,
         founders: random.pick([2, 3, 3, 5]),
-        electionTicks: random.pick([4, 6]),
+        electionTicks: random.pick([4, 6, 12]),
         tailMs: random.between(10, 60),
         tailShare: random.pick([0.1, 0.3]),
         diskMs: random.between(0.02, 0.3),
@@ -159,6 +159,7 @@ export type FaultKind =
   | 'crash-leader'
   | 'pause'
   | 'pause-leader'
+  | 'pause-then-fall'
   | 'cut'
   | 'split'
   | 'isolate'
@@ -241,6 +242,8 @@ const OFTEN: Readonly<Record<Theme, readonly FaultKind[]>> = {
     'eio',
   ],
   reads: [
+    'pause-then-fall',
+    'pause-then-fall',
     'restart-often',
     'restart-often',
     'restart-often',
