@@ -1,6 +1,8 @@
 import { describe, expect, test } from 'vitest'
+import type { LogIndex } from '../../lib/raft/core/entry.ts'
 import type { Command, Reply } from '../../lib/records/command.ts'
 import type { Fence, RecordKey } from '../../lib/records/record.ts'
+import { RecordMachine } from '../../lib/server/state/machine.ts'
 import { encodeReply, encodeRequest } from '../../lib/stores/raft/codec.ts'
 import { type Execution, History } from './history.ts'
 
@@ -40,6 +42,17 @@ describe('the check of histories', () => {
   test('R6 finds a late duplicate that takes a lock after its release', () => {
     const between = [released('a', 20), granted('b', 8, [30]), released('b', 40)]
     expect(() => historyOf(first, ...between, granted('a', 9, [50, 10]))).toThrow('acquired, not stale')
+  })
+
+  test.each([
+    [10, 0],
+    [45, 1],
+  ])('R6 a duplicate that says it was first sent at %i takes %i locks after a release at 40', (firstSentAtMs, taken) => {
+    const machine = new RecordMachine()
+    const sent = [first, released('a', 20), granted('b', 8, [30]), released('b', 40), granted('a', 9, [50, firstSentAtMs])]
+    const replyTo = ({ request, index, timeMs }: Execution): Uint8Array =>
+      machine.apply(request, { timeMs, index: index as LogIndex, version: 1 })
+    expect(historyOf(...sent.map((each) => ({ ...each, reply: replyTo(each) }))).lateGrants).toBe(taken)
   })
 
   test("finds another's answer, and one from before the request", () => {
