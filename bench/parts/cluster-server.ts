@@ -1,11 +1,15 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { acquireLock, type Store } from 'alonce'
 import { raftStore } from 'alonce/raft'
+import { transformSync } from 'esbuild'
 import type { Reading } from './cluster-probe.ts'
 
 const PROGRAM = join(import.meta.dirname, '../node_modules/alonce/dist/lib/cli/alonce.js')
+/** As JavaScript: to load Node's stripper of types would count as a part of the server's start. */
+const PROBE = transformSync(readFileSync(join(import.meta.dirname, 'cluster-probe.ts'), 'utf8'), { loader: 'ts' }).code
 
 export type Cycle = (key: string) => Promise<unknown>
 
@@ -23,7 +27,7 @@ export interface Served {
 /** `alonce serve` as npm delivers it. Resolves when it has granted a lock, and taken it back. */
 export async function serve(data: string): Promise<Served> {
   const child = fork(PROGRAM, ['serve', '--data', data, '--listen', '127.0.0.1:0'], {
-    execArgv: ['--import', import.meta.resolve('./cluster-probe.ts')],
+    execArgv: ['--import', `data:text/javascript,${encodeURIComponent(PROBE)}`],
     silent: true,
   })
   let said = ''

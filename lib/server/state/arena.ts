@@ -12,12 +12,13 @@ export const offsetOf = (address: number): number => address & (SEGMENT_BYTES - 
  * Memory that the garbage collector need not look into, after Rumble, Kejriwal and Ousterhout, "Log-structured Memory for DRAM-based
  * Storage" (2014): entries are appended, and a cleaner moves the live ones out of a segment that has too many dead.
  *
- * A segment is never used again: it is freed when no snapshot and no reader has it any more. So nobody has to say that he is done.
+ * A segment is never used again: it is freed when no snapshot and no reader has it any more. So none of them has to be closed.
  */
 export class Arena {
   readonly #segments = new Map<number, Segment>()
   readonly #dirty = new Set<Segment>()
-  #head: Segment | undefined
+  /** Where entries are appended. Those that have survived a cleaning will mostly stay, so they lie apart from the new ones. */
+  readonly #heads: { fresh?: Segment; survivors?: Segment } = {}
   #lastId = 0
   /** Each snapshot ends one. */
   #generation = 1
@@ -41,20 +42,21 @@ export class Arena {
     return segment
   }
 
-  roomFor(bytes: number): Segment {
+  roomFor(bytes: number, age: 'fresh' | 'survivors'): Segment {
     if (bytes > MAX_SHARED_BYTES) return this.allocate(bytes)
-    const head = this.#head
+    const head = this.#heads[age]
     if (head && head.used + bytes <= head.buffer.length) return head
-    this.#head = this.allocate(Math.min(SEGMENT_BYTES, bytes + Math.max(FIRST_BYTES, this.bytes)))
+    this.#heads[age] = this.allocate(Math.min(SEGMENT_BYTES, bytes + Math.max(FIRST_BYTES, this.bytes)))
     if (head) this.#review(head)
-    return this.#head
+    return this.#heads[age]
   }
 
   kill(address: number): void {
-    const [segment, at] = [this.segmentOf(address), offsetOf(address)]
+    const segment = this.segmentOf(address)
+    const at = offsetOf(address)
     segment.kill(at, this.#generation)
     this.#credit = Math.min(this.#credit + CLEAN_AT * (segment.end(at) - at), CLEAN_AT * SEGMENT_BYTES)
-    if (segment !== this.#head) this.#review(segment)
+    if (segment !== this.#heads.fresh && segment !== this.#heads.survivors) this.#review(segment)
   }
 
   /** As much as has been paid for. `moved` is told of each entry. */
@@ -65,7 +67,7 @@ export class Arena {
       this.#credit -= segment.used - segment.deadBytes
       for (let at = 0; at < segment.used; at = segment.end(at)) {
         if (!segment.isLive(at)) continue
-        const target = this.roomFor(segment.end(at) - at)
+        const target = this.roomFor(segment.end(at) - at, 'survivors')
         segment.buffer.copy(target.buffer, target.used, at, segment.end(at))
         moved(segment.address + at, target.admit())
       }
@@ -76,10 +78,11 @@ export class Arena {
   /** The live entries as of this call. */
   snapshot(): Iterable<Uint8Array> {
     const left = [...this.#segments.values()].reverse()
-    const [head, headUsed, generation] = [this.#head, this.#head?.used ?? 0, this.#generation++]
+    const used = new Map(Object.values(this.#heads).map((head) => [head, head.used]))
+    const generation = this.#generation++
     return (function* () {
       for (let segment = left.pop(); segment; segment = left.pop()) {
-        yield* segment.pieces(segment === head ? headUsed : segment.used, generation)
+        yield* segment.pieces(used.get(segment) ?? segment.used, generation)
       }
     })()
   }

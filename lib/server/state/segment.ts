@@ -1,9 +1,8 @@
 import { Reader } from '../../stores/raft/codec-bytes.ts'
 
-/** An entry: its length (4), the generation in which it died or 0 (4), when it is purged (6), the key as the codec's text, the value. */
-const DIED = 4
-const PURGE = 8
-export const KEY = 14
+/** An entry: its length (4), when it is purged (6), the key as the codec's text, the value. */
+const PURGE = 4
+export const KEY = 10
 const NEVER = 2 ** 48 - 1
 
 export const SEGMENT_BYTES = 65_536
@@ -14,11 +13,14 @@ export interface Entry {
   readonly purgeAtMs: number | undefined
 }
 
-/** Entries, one after the other. Nothing that was written changes, but for the mark of death: so views of it stay true. */
+/** Entries, one after the other. Nothing that was written changes, so views of it stay true. */
 export class Segment {
   /** Of its first entry. That of another is larger by its offset. */
   readonly address: number
   readonly buffer: Buffer
+  readonly #view: DataView
+  /** The generation in which an entry died, by its offset. */
+  #deaths: Map<number, number> | undefined
   used = 0
   deadBytes = 0
   /** No live entry is purged before. */
@@ -27,12 +29,12 @@ export class Segment {
   constructor(address: number, bytes: number) {
     this.address = address
     this.buffer = Buffer.allocUnsafeSlow(bytes)
+    this.#view = new DataView(this.buffer.buffer)
   }
 
   append({ key, value, purgeAtMs = NEVER }: Entry): number {
     const { buffer, used } = this
-    buffer.writeUInt32LE(KEY + key.length + value.length, used)
-    buffer.writeUInt32LE(0, used + DIED)
+    this.#view.setUint32(used, KEY + key.length + value.length, true)
     buffer.writeUIntLE(Math.min(Math.floor(purgeAtMs), NEVER), used + PURGE, 6)
     buffer.set(key, used + KEY)
     buffer.set(value, used + KEY + key.length)
@@ -48,17 +50,18 @@ export class Segment {
   }
 
   kill(at: number, generation: number): void {
-    this.buffer.writeUInt32LE(generation, at + DIED)
+    this.#deaths ??= new Map()
+    this.#deaths.set(at, generation)
     this.deadBytes += this.end(at) - at
   }
 
   isLive(at: number, generation: number = Number.POSITIVE_INFINITY): boolean {
-    const died = this.buffer.readUInt32LE(at + DIED)
-    return died === 0 || died > generation
+    const died = this.#deaths?.get(at)
+    return died === undefined || died > generation
   }
 
   purgeAtMs(at: number): number {
-    return this.buffer.readUIntLE(at + PURGE, 6)
+    return this.#view.getUint32(at + PURGE, true) + this.#view.getUint16(at + PURGE + 4, true) * 2 ** 32
   }
 
   /** A key begins with its length, so none is the beginning of another. */
@@ -71,10 +74,15 @@ export class Segment {
     return new Reader(this.buffer, at + KEY).text()
   }
 
+  /** Without a `Reader`: a restore asks this of every entry. */
   keyEnd(at: number): number {
-    const reader = new Reader(this.buffer, at + KEY)
-    reader.skipText()
-    return reader.at
+    let next = at + KEY
+    let head = 0
+    for (let shift = 0, byte = 128; byte > 127; shift += 7) {
+      byte = this.buffer[next++] as number
+      head |= (byte & 127) << shift
+    }
+    return next + (head >> 1)
   }
 
   value(at: number): Uint8Array {
@@ -82,20 +90,20 @@ export class Segment {
   }
 
   end(at: number): number {
-    return at + this.buffer.readUInt32LE(at)
+    return at + this.#view.getUint32(at, true)
   }
 
   /** The entries before `used` that were live in `generation`: in one piece, or one large entry in several. */
   *pieces(used: number, generation: number): Generator<Uint8Array, void, void> {
-    const piece = Buffer.from(this.buffer.subarray(0, Math.min(used, SEGMENT_BYTES)))
-    let length = 0
-    for (let at = 0; at < used; at = this.end(at)) {
-      if (!this.isLive(at, generation)) continue
-      if (length < at) piece.copyWithin(length, at, this.end(at))
-      piece.writeUInt32LE(0, length + DIED)
-      length += this.end(at) - at
-    }
-    if (length > 0) yield piece.subarray(0, length)
-    for (let at = SEGMENT_BYTES; at < length; at += SEGMENT_BYTES) yield this.buffer.subarray(at, at + SEGMENT_BYTES)
+    const live = this.#live(used, generation)
+    for (let at = 0; at < live.length; at += SEGMENT_BYTES) yield live.subarray(at, at + SEGMENT_BYTES)
+  }
+
+  /** Most segments have no dead, and need no copy. */
+  #live(used: number, generation: number): Uint8Array {
+    const dead = [...(this.#deaths?.keys() ?? [])].filter((at) => !this.isLive(at, generation)).sort((a, b) => a - b)
+    if (dead.length === 0) return this.buffer.subarray(0, used)
+    const starts = [0, ...dead.map((at) => this.end(at))]
+    return Buffer.concat(starts.map((start, run) => this.buffer.subarray(start, dead[run] ?? used)))
   }
 }

@@ -2,87 +2,96 @@ const MAX_LOAD = 0.85
 const FRESH_LOAD = 0.7
 const MIN_LOAD = 0.2
 const MIN_SLOTS = 4
+/** A hash (4) beside its address (8), so that a look costs one miss of the cache. */
+const SLOT_BYTES = 12
 
 /**
  * A part of the index, from hashes to addresses: small enough to be resized in one step. Linear probing, with deletion by shifting
  * back (Knuth, TAOCP 6.4, algorithms L and R). No address is 0.
  */
 export class Shard {
-  #hashes: Uint32Array
-  #addresses: Float64Array
+  #slots: DataView
+  #capacity: number
   #size = 0
 
   constructor(expected: number) {
-    this.#hashes = new Uint32Array(slotsFor(expected))
-    this.#addresses = new Float64Array(this.#hashes.length)
+    this.#capacity = slotsFor(expected)
+    this.#slots = new DataView(new ArrayBuffer(this.#capacity * SLOT_BYTES))
   }
 
   /** 0 if there is none. */
   find(hash: number, matches: (address: number) => boolean): number {
     for (let slot = this.#home(hash); ; slot = this.#after(slot)) {
-      const address = this.#addresses[slot] as number
-      if (address === 0 || (this.#hashes[slot] === hash && matches(address))) return address
+      const address = addressIn(this.#slots, slot)
+      if (address === 0 || (hashIn(this.#slots, slot) === hash && matches(address))) return address
     }
   }
 
   add(hash: number, address: number): void {
-    if (++this.#size > MAX_LOAD * this.#hashes.length) this.#resize()
+    if (++this.#size > MAX_LOAD * this.#capacity) this.#resize()
     this.#put(hash, address)
   }
 
   move(hash: number, from: number, to: number): void {
-    this.#addresses[this.#slotOf(hash, from)] = to
+    this.#set(this.#slotOf(hash, from), hash, to)
   }
 
   remove(hash: number, address: number): void {
     let gap = this.#slotOf(hash, address)
-    for (let slot = this.#after(gap); this.#addresses[slot] !== 0; slot = this.#after(slot)) {
-      const home = this.#home(this.#hashes[slot] as number)
+    for (let slot = this.#after(gap); addressIn(this.#slots, slot) !== 0; slot = this.#after(slot)) {
+      const home = this.#home(hashIn(this.#slots, slot))
       const isReached = gap < slot ? gap < home && home <= slot : gap < home || home <= slot
       if (isReached) continue
-      this.#hashes[gap] = this.#hashes[slot] as number
-      this.#addresses[gap] = this.#addresses[slot] as number
+      this.#set(gap, hashIn(this.#slots, slot), addressIn(this.#slots, slot))
       gap = slot
     }
-    this.#addresses[gap] = 0
-    if (--this.#size < MIN_LOAD * (this.#hashes.length - MIN_SLOTS)) this.#resize()
+    this.#set(gap, 0, 0)
+    if (--this.#size < MIN_LOAD * (this.#capacity - MIN_SLOTS)) this.#resize()
   }
 
   /** In the order of the hashes, which no write changes. */
   from(least: number): { readonly hash: number; readonly address: number }[] {
-    return Array.from(this.#hashes, (hash, slot) => ({ hash, address: this.#addresses[slot] as number }))
+    return Array.from({ length: this.#capacity }, (_, slot) => ({
+      hash: hashIn(this.#slots, slot),
+      address: addressIn(this.#slots, slot),
+    }))
       .filter(({ hash, address }) => address !== 0 && hash >= least)
       .sort((a, b) => a.hash - b.hash)
   }
 
   #put(hash: number, address: number): void {
-    const slot = this.#slotOf(hash, 0)
-    this.#hashes[slot] = hash
-    this.#addresses[slot] = address
+    this.#set(this.#slotOf(hash, 0), hash, address)
+  }
+
+  #set(slot: number, hash: number, address: number): void {
+    this.#slots.setUint32(slot * SLOT_BYTES, hash, true)
+    this.#slots.setFloat64(slot * SLOT_BYTES + 4, address, true)
   }
 
   #slotOf(hash: number, address: number): number {
     let slot = this.#home(hash)
-    while (this.#addresses[slot] !== address) slot = this.#after(slot)
+    while (addressIn(this.#slots, slot) !== address) slot = this.#after(slot)
     return slot
   }
 
   #resize(): void {
-    const [hashes, addresses] = [this.#hashes, this.#addresses]
-    this.#hashes = new Uint32Array(slotsFor(this.#size))
-    this.#addresses = new Float64Array(this.#hashes.length)
-    for (let slot = 0; slot < hashes.length; slot++) {
-      if (addresses[slot] !== 0) this.#put(hashes[slot] as number, addresses[slot] as number)
+    const [old, capacity] = [this.#slots, this.#capacity]
+    this.#capacity = slotsFor(this.#size)
+    this.#slots = new DataView(new ArrayBuffer(this.#capacity * SLOT_BYTES))
+    for (let slot = 0; slot < capacity; slot++) {
+      if (addressIn(old, slot) !== 0) this.#put(hashIn(old, slot), addressIn(old, slot))
     }
   }
 
   #home(hash: number): number {
-    return (hash & 0x3fffffff) % this.#hashes.length
+    return (hash & 0x3fffffff) % this.#capacity
   }
 
   #after(slot: number): number {
-    return slot + 1 === this.#hashes.length ? 0 : slot + 1
+    return slot + 1 === this.#capacity ? 0 : slot + 1
   }
 }
 
+const hashIn = (slots: DataView, slot: number): number => slots.getUint32(slot * SLOT_BYTES, true)
+const addressIn = (slots: DataView, slot: number): number => slots.getFloat64(slot * SLOT_BYTES + 4, true)
 const slotsFor = (size: number): number => MIN_SLOTS + Math.floor(size / FRESH_LOAD)

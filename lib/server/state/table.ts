@@ -2,12 +2,13 @@ import { invariant } from '../../errors.ts'
 import { bufferOf } from '../../stores/raft/codec-bytes.ts'
 import { encode, text } from '../../stores/raft/codec-values.ts'
 import { Arena, offsetOf } from './arena.ts'
-import { HASHES, type Hash } from './keyed-hash.ts'
+import type { Hash } from './keyed-hash.ts'
 import { KEY, type Segment } from './segment.ts'
 import { Shard } from './shard.ts'
 
+/** By the highest 10 bits of the hash. */
 const SHARDS = 1024
-const shardOf = (hash: number): number => Math.floor(hash / (HASHES / SHARDS))
+const shardOf = (hash: number): number => hash >>> 22
 
 /** Of one step of a sweep or of a listing: about a millisecond. */
 const STEP_ENTRIES = 1000
@@ -31,7 +32,7 @@ export interface Page<Key = string> {
  */
 export class Table {
   readonly #arena = new Arena()
-  readonly #shards = new Map<number, Shard>()
+  readonly #shards = new Array<Shard | undefined>(SHARDS)
   readonly #hash: Hash
   readonly #expected: number
   #unswept: Iterator<Segment, undefined> | undefined
@@ -51,7 +52,7 @@ export class Table {
   find(name: string): Place {
     const key = encode(text, name)
     const hash = this.#hash(key, 0, key.length)
-    const address = this.#shards.get(shardOf(hash))?.find(hash, (at) => this.#arena.segmentOf(at).hasKey(offsetOf(at), key))
+    const address = this.#shards[shardOf(hash)]?.find(hash, (at) => this.#arena.segmentOf(at).hasKey(offsetOf(at), key))
     return { key, hash, address: address ?? 0 }
   }
 
@@ -62,7 +63,7 @@ export class Table {
   }
 
   set({ key, hash, address }: Place, value: Uint8Array, purgeAtMs: number | undefined): void {
-    const written = this.#arena.roomFor(KEY + key.length + value.length).append({ key, value, purgeAtMs })
+    const written = this.#arena.roomFor(KEY + key.length + value.length, 'fresh').append({ key, value, purgeAtMs })
     if (address === 0) this.#add(hash, written)
     else {
       this.#shard(hash).move(hash, address, written)
@@ -76,7 +77,7 @@ export class Table {
     const records: Page['records'] = []
     let [seen, bytes, last] = [0, 0, -1]
     for (let shard = shardOf(least); shard < SHARDS; shard++) {
-      for (const { hash, address } of this.#shards.get(shard)?.from(least) ?? []) {
+      for (const { hash, address } of this.#shards[shard]?.from(least) ?? []) {
         if ((seen++ >= STEP_ENTRIES || bytes >= PAGE_BYTES) && hash !== last) return { records, next: hash }
         last = hash
         const key = this.#arena.segmentOf(address).key(offsetOf(address))
@@ -152,10 +153,10 @@ export class Table {
   }
 
   #shard(hash: number): Shard {
-    const known = this.#shards.get(shardOf(hash))
+    const known = this.#shards[shardOf(hash)]
     if (known) return known
     const shard = new Shard(this.#expected / SHARDS)
-    this.#shards.set(shardOf(hash), shard)
+    this.#shards[shardOf(hash)] = shard
     return shard
   }
 }

@@ -107,10 +107,6 @@ export class Reader {
     throw new RangeError('a text is not Unicode')
   }
 
-  skipText(): void {
-    this.#take(Math.floor(this.varint() / 2))
-  }
-
   #take(bytes: number): number {
     const start = this.at
     if (start + bytes > this.#buffer.length) throw new RangeError('the bytes end too soon')

@@ -77,7 +77,7 @@ test('a snapshot keeps its format; one that is cut, or newer, is refused and the
   expect(pieces.map((piece) => Buffer.from(piece).toString('base64'))).toMatchInlineSnapshot(`
     [
       "AQAAgaDxwrE0gqDxwrE0ke7xwrE0kU4BgaDxwrE0AQEBAg==",
-      "OAAAAAAAAAAQ04IdowEMbG9jay9hABGCoPHCsTSCoPHCsTSRpovssTQCAmGR7vHCsTSBoPHCsTQ=",
+      "NAAAABDTgh2jAQxsb2NrL2EAEYKg8cKxNIKg8cKxNJGmi+yxNAICYZHu8cKxNIGg8cKxNA==",
     ]
   `)
   await expect(driver.machine.restore(pieces.slice(0, 1))).rejects.toThrow('a snapshot of 1 records has 0')

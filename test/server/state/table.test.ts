@@ -68,7 +68,7 @@ test('100,000 records that end at once are freed in small steps', () => {
     expect(size - table.size).toBeLessThan(2000)
   }
   expect(table.size).toBe(0)
-  expect(table.bytes).toBeLessThanOrEqual(65_536)
+  expect(table.bytes).toBeLessThanOrEqual(2 * 65_536)
 })
 
 test('records that are written again and again take little more room, beside a snapshot that nobody reads', () => {
