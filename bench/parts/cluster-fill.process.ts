@@ -4,6 +4,7 @@ import type { RecordKey } from '../../lib/records/record.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { systemRuntime } from '../../lib/runtime.ts'
 import { openFolder } from '../../lib/server/member.ts'
+import { serverSettings } from '../../lib/server/options.ts'
 import { RecordMachine } from '../../lib/server/state/machine.ts'
 import { encodeRequest } from '../../lib/stores/raft/codec.ts'
 import { reportToParent } from './child.ts'
@@ -26,6 +27,6 @@ await reportToParent(async ({ full, records }: Pick<ClusterWish, 'full' | 'recor
   }
   if (machine.size !== records) throw new Error(`${machine.size} of ${records} records were made`)
   const founding = { timeMs: moment.timeMs, pieces: machine.snapshot() }
-  await (await openFolder(full, { name: undefined, address: '127.0.0.1:7420', machine, founding })).close()
+  await (await openFolder(serverSettings({ data: full }), { address: '127.0.0.1:7420', machine, founding })).close()
   return keyOf(0).length + body.length
 })
