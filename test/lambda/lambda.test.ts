@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
@@ -8,12 +8,13 @@ import { runtimeClient } from '../../dev/lambda/runtime-client.ts'
 
 /** Tests `dev/lambda/`, which runs AWS's runtime client as Lambda does. */
 const HANDLER = `
-import { existsSync } from 'node:fs'
+import { existsSync, writeFileSync } from 'node:fs'
 let runs = 0, active = 0, peak = 0
 export const handler = async ({ waitMs = 0, until, hang, exit, fail }, context) => {
   runs++
   peak = Math.max(peak, ++active)
   await new Promise((resolve) => setTimeout(resolve, waitMs))
+  if (until) writeFileSync(until + '.awaited', '')
   while (until && !existsSync(until)) await new Promise((resolve) => setTimeout(resolve, 10))
   active--
   if (exit) process.exit(1)
@@ -92,12 +93,12 @@ describe.concurrent('simulated Lambda', () => {
     expect(await one.invokeAsync({}, [10, 10])).toMatchObject([{ kind: 'returned', value: { runs: 1 } }])
   })
 
-  test('a frozen invocation continues where it stopped, and the frozen time does not count', async () => {
-    const one = deploy({ timeoutMs: 5000, killDelayMs: 1000 })
+  test('a frozen invocation continues where it stopped, and the frozen time does not count', async ({ expect }) => {
+    const one = deploy({ timeoutMs: 1000, killDelayMs: 5000 })
     await resultOf(one, {})
     const until = join(taskRoot, 'thawed')
     const running = one.invoke({ until })
-    await new Promise((resolve) => setTimeout(resolve, 50))
+    await expect.poll(() => existsSync(`${until}.awaited`)).toBe(true)
     const [environment] = one.environments
     environment?.freeze()
     const early = await Promise.race([running, new Promise((resolve) => setTimeout(resolve, 7000, 'frozen'))])
