@@ -78,6 +78,14 @@ test.each([
   expect(startRaftNode(options as object)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: Object.keys(options)[0] }),
 )
 
+test.each([
+  [`raft://:${SECRET}@a`, /^Option "options" .* openStore of alonce\/url\.$/],
+  [{ servers: ['a'], tls: true }, /^Option "tls" must be \{ ca \}/],
+  [{ servers: ['a:0'] }, /^Option "servers" .* node\.address/],
+])('raftStore refuses %o, and says what to write', (options, message) => {
+  expect(() => raftStore(options as never)).toThrow(message)
+})
+
 test('R7 R8 whatever a client sends is answered or ends its connection, and the server goes on', async () => {
   const { address, store } = await embedded()
   const endpoint = endpointAt(address, {})

@@ -55,7 +55,11 @@ export function endpointAt(address: string, { secret, tls }: Access): Endpoint {
 /** @throws AlonceError `CONFIG_INVALID` */
 export function endpointsOf(servers: readonly string[], access: Access): readonly [Endpoint, ...Endpoint[]] {
   secretOption('secret', access.secret)
-  return addressList('servers', servers).map((address) => endpointAt(address, access)) as [Endpoint]
+  const addresses = addressList('servers', servers)
+  // Node.js would take the secret to port 80.
+  if (addresses.some((address) => address.endsWith(':0')))
+    throw configInvalid('servers', 'has the port 0. Give the one that the server has taken: node.address.')
+  return addresses.map((address) => endpointAt(address, access)) as [Endpoint]
 }
 
 export function accessOf({ secret, isSecure, caFile }: RaftAddress): Access {

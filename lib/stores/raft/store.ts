@@ -29,8 +29,11 @@ export interface RaftStore extends Store, AsyncDisposable {
  * @throws AlonceError `CONFIG_INVALID`
  */
 export function raftStore(options: RaftStoreOptions): RaftStore {
+  if (typeof options !== 'object') throw configInvalid('options', 'must be { servers }. For a URL, use openStore of alonce/url.')
   refuseUnknown(options, 'raftStore', ['servers', 'secret', 'tls', 'requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
   const { servers, secret, tls } = options
+  if (typeof tls === 'boolean')
+    throw configInvalid('tls', 'must be { ca }, or {} to trust the system’s authorities, or left out.')
   if (tls !== undefined) refuseUnknown(tls, 'tls', ['ca'])
   if (tls?.ca !== undefined && !String(tls.ca).includes('-----BEGIN'))
     throw configInvalid('tls', 'must have PEM as its ca, not the name of a file.')
