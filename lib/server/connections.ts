@@ -8,6 +8,8 @@ export type Ask = (kind: RequestKind, body: Uint8Array, done: (answer: Answer) =
 /** The library's clients, each after its upgrade. */
 export class Connections {
   readonly #writers = new Map<Duplex, FrameWriter>()
+  /** A page may have megabytes, and all reads of a turn are answered at once. */
+  readonly #listing = new WeakSet<FrameWriter>()
   readonly #ask: Ask
   readonly #beforeReading: () => void
 
@@ -44,8 +46,18 @@ export class Connections {
       writer.write({ id, code: OUTCOMES.indexOf(sent.outcome), time: sent.time, body: sent.body })
     }
     const kind = REQUEST_KINDS[code]
-    if (kind) this.#ask(kind, body, done)
+    if (kind === 'list') this.#list(body, writer, done)
+    else if (kind) this.#ask(kind, body, done)
     else done(bare('unreadable'))
+  }
+
+  #list(body: Uint8Array, writer: FrameWriter, done: (answer: Answer) => void): void {
+    if (this.#listing.has(writer)) return void done(bare('overloaded'))
+    this.#listing.add(writer)
+    this.#ask('list', body, (answer) => {
+      this.#listing.delete(writer)
+      done(answer)
+    })
   }
 
   announce(hello: ServerHello): void {

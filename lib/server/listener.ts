@@ -37,7 +37,9 @@ export class Listener {
     this.#http.maxConnections = MAX_CONNECTIONS
     this.#http.on('connection', (socket: Duplex) => this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket))))
     this.#http.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
-      if (request.url === CONNECT_PATH || request.url === PEER_PATH) this.#upgrade(request, socket)
+      // Node.js hands the socket over even while it owes an earlier request its answer, and has no public word for that.
+      if (Reflect.get(socket, '_httpMessage')) socket.destroy()
+      else if (request.url === CONNECT_PATH || request.url === PEER_PATH) this.#upgrade(request, socket)
       else this.#decline(request, socket, head)
     })
   }

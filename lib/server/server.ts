@@ -5,6 +5,7 @@ import { endpointAt } from '../stores/raft/endpoint.ts'
 import { addressesAt } from './addresses.ts'
 import { Certificates, readCertificate } from './certificates.ts'
 import { Desk } from './desk.ts'
+import { MemoryBudget } from './http/memory.ts'
 import { Problem } from './http/problem.ts'
 import type { Site } from './http/router.ts'
 import { Listener } from './listener.ts'
@@ -43,6 +44,7 @@ class Server implements Site, Surroundings {
   readonly settings: ServerSettings
   readonly data: string
   readonly transport: Transport
+  readonly memory = new MemoryBudget(systemRuntime.timer)
   readonly certificates: Certificates | undefined
   neededBytes: number | undefined
   readonly #report: Report

@@ -4,7 +4,7 @@ import { type IncomingMessage, type OutgoingHttpHeaders, request } from 'node:ht
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { tryAcquireLock, withIdempotency } from '../../lib/index.ts'
+import { currentOperation, tryAcquireLock, withIdempotency } from '../../lib/index.ts'
 import type { RaftNodeOptions } from '../../lib/server/index.ts'
 import { embedded, SECRET } from './running.ts'
 
@@ -82,6 +82,25 @@ test('I22 an operation: given back, completed, replayed digit by digit, and shar
   expect(await ask('/v1/operations/charge/p%2F1')).toMatchObject({ status: 'completed', result: long })
 })
 
+test('R8 a result is kept and replayed as its text, however it is nested', async () => {
+  const { ask } = await served()
+  const results = [`${'['.repeat(20_000)}1.0${']'.repeat(20_000)}`, '{"2":"\\\\","1": "\\",}:é","result":[{},1e999]}', 'null']
+  for (const [key, result] of results.entries()) {
+    await ask(`/v1/operations/o/${key}/begin`, { owner: '"result":' })
+    const body = ` {"result":0, "r\\u0065sult" : ${result} ,"owner":"\\"result\\":"}`
+    expect(await ask(`/v1/operations/o/${key}/complete`, body)).toMatchObject({ code: 200 })
+    expect((await ask(`/v1/operations/o/${key}`)).raw).toBe(`{"status":"completed","result":${result}}\n`)
+  }
+})
+
+test('an attempt over HTTP gets the downstream key of the library’s, by its name', async () => {
+  const { ask, store } = await served()
+  const downstreamKey = await withIdempotency({ store, operation: 'o', key: 'k' }, async () => {
+    throw new Error(currentOperation().downstreamKey('charge'))
+  }).catch((error: Error) => error.message)
+  expect(await ask('/v1/operations/o/k/begin', { owner: 'a', downstream: 'charge' })).toMatchObject({ code: 201, downstreamKey })
+})
+
 test('a wrong request is told what is wrong, and makes no record', async () => {
   const { ask } = await served()
   const owner = 'a'
@@ -97,6 +116,7 @@ test('a wrong request is told what is wrong, and makes no record', async () => {
     ['operations/o/k/begin?tenant=a', { owner }, 400, 'unknown parameter'],
     ['operations/o/k/begin?scope=', { owner }, 400, 'scope is empty'],
     ['operations/o/k/begin?scope=%e9', { owner }, 400, 'percent'],
+    ['operations/o/k/begin', { owner, fingerprint: Array(30_000).fill({}) }, 413, '64 KiB'],
     ['operations/o/begin', { owner }, 404, 'and a key'],
     ['operations/o/k/complete', { owner, result: 'x'.repeat(7e6) }, 413, '6 MiB'],
   ] as const)

@@ -5,6 +5,7 @@ import { type Answer, MAX_RESULT_BYTES, type RequestKind } from '../../stores/ra
 import { failureError } from '../../stores/raft/refusals.ts'
 import { fieldsOf } from './fields.ts'
 import { locks } from './locks.ts'
+import { type Reserve, SMALL_BYTES } from './memory.ts'
 import { operations } from './operations.ts'
 import { Problem, type Said } from './problem.ts'
 import { decoded, type Execute, type Resource } from './resource.ts'
@@ -16,7 +17,11 @@ export const RESOURCES: readonly Resource[] = [locks, operations]
 const MAX_BODY_BYTES = MAX_RESULT_BYTES + 4096
 
 /** Serves a request for a lock or an operation. @throws Problem, AlonceError */
-export async function api(request: IncomingMessage, ask: Ask): Promise<{ readonly said: Said } | { readonly view: object }> {
+export async function api(
+  request: IncomingMessage,
+  ask: Ask,
+  reserve: Reserve,
+): Promise<{ readonly said: Said } | { readonly view: object }> {
   // Not by `URL`, which would take a key ".." for a step upwards.
   const [path = '', query = ''] = (request.url ?? '').split(/\?(.*)/s)
   if (/[^!-~]|#/.test(path + query)) throw new Problem('invalid', 'The URL must be percent-encoded.')
@@ -31,12 +36,18 @@ export async function api(request: IncomingMessage, ask: Ask): Promise<{ readonl
       `POST to ${resource.path}/${Object.keys(resource.actions).join(' | ')}, or GET ${resource.path}.`,
     )
   const key = resource.keyOf(action ? segments.slice(0, -1) : segments, queryOf(query, resource))
-  if (action) {
-    const fields = fieldsOf(await bodyOf(request), action.fields)
-    return { said: await action.run({ ...fields, key }, executor(ask, fields.resent)) }
+  const askWithin: Ask = async (...asked) => {
+    const answer = await ask(...asked)
+    reserve(answer.body.length)
+    return answer
   }
-  const { body, nowMs } = await answered(ask, 'read', Buffer.from(key))
-  return { view: await resource.view(body.length === 0 ? undefined : decodeRecord(body), nowMs) }
+  if (action) {
+    const maxBytes = action.fields.includes('result') ? MAX_BODY_BYTES : SMALL_BYTES
+    const fields = fieldsOf(await bodyOf(request, maxBytes), action.fields)
+    return { said: await action.run({ ...fields, key }, executor(askWithin, fields.resent), reserve) }
+  }
+  const { body, nowMs } = await answered(askWithin, 'read', Buffer.from(key))
+  return { view: await resource.view(body.length === 0 ? undefined : decodeRecord(body), nowMs, reserve) }
 }
 
 function queryOf(text: string, { path, parameters }: Resource): URLSearchParams {
@@ -48,16 +59,16 @@ function queryOf(text: string, { path, parameters }: Resource): URLSearchParams 
   throw new Problem('invalid', 'The query has an unknown parameter, or one twice. Write a "?" in a name or key as %3F.')
 }
 
-async function bodyOf(request: IncomingMessage): Promise<string> {
+async function bodyOf(request: IncomingMessage, maxBytes: number): Promise<string> {
   const chunks: Buffer[] = []
   let bytes = 0
   try {
     // To its end, even if it is too large: many clients read no answer before.
     for await (const chunk of request as AsyncIterable<Buffer>) {
       bytes += chunk.length
-      if (bytes <= MAX_BODY_BYTES) chunks.push(chunk)
+      if (bytes <= maxBytes) chunks.push(chunk)
     }
-    if (bytes <= MAX_BODY_BYTES) return new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks))
+    if (bytes <= maxBytes) return new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks))
   } catch {
     throw new Problem('invalid', 'The body must be whole, and UTF-8.')
   }

@@ -1,5 +1,6 @@
 import { DAY_MS } from '../../records/time.ts'
 import { MIN_LEASE_MS } from '../../stores/raft/protocol.ts'
+import { memberText } from './json-text.ts'
 import { Problem } from './problem.ts'
 
 /** The body of a request, with its defaults. An action has only the fields that it names. */
@@ -12,11 +13,13 @@ export interface Fields {
   readonly hold: boolean
   readonly resent: boolean
   readonly fingerprint: unknown
-  readonly result: unknown
+  readonly downstream: string
+  /** As JSON. */
+  readonly result: string
 }
 
 /** As much of JSON Schema as the fields need. It checks the requests, and stands in the OpenAPI file. */
-type Schema = { readonly description: string; readonly default?: number | boolean } & (
+type Schema = { readonly description: string; readonly default?: string | number | boolean } & (
   | { readonly type: 'string'; readonly minLength: number; readonly maxLength: number }
   | { readonly type: 'integer'; readonly minimum: number; readonly maximum: number }
   | { readonly type?: 'boolean' }
@@ -36,6 +39,13 @@ export const FIELDS: { readonly [name in keyof Fields]: Schema } = {
   hold: { type: 'boolean', default: false, description: 'If this attempt dies, no other begins until an operator decides.' },
   resent: { type: 'boolean', default: false, description: 'You have sent this request before, and had no answer.' },
   fingerprint: { description: 'Any JSON. The same key with another fingerprint is refused.' },
+  downstream: {
+    type: 'string',
+    minLength: 1,
+    maxLength: 128,
+    default: 'http',
+    description: 'The name of the downstreamKey. If the library runs this operation too, the name that it uses.',
+  },
   result: { description: 'Any JSON, up to 6 MiB. Every later begin gets it.' },
 }
 
@@ -43,17 +53,17 @@ export const REQUIRED: readonly (keyof Fields)[] = ['owner', 'fence', 'result']
 
 /** An unknown field is refused: a misspelt `fingerprint` would take a protection away without a word. @throws Problem */
 export function fieldsOf(text: string, names: readonly (keyof Fields)[]): Fields {
-  const body = objectOf(text, JSON.parse)
+  const body = objectOf(text)
   const unknown = Object.keys(body).find((name) => !(names as readonly string[]).includes(name))
   if (unknown !== undefined)
     throw new Problem('invalid', `"${unknown.slice(0, 40)}" is no field of this request. It takes ${names.join(', ')}.`)
-  if ('result' in body) body['result'] = objectOf(text, parseExactly)['result']
+  if ('result' in body) body['result'] = memberText(text, 'result')
   return Object.fromEntries(names.map((name) => [name, checked(name, body[name])])) as unknown as Fields
 }
 
-function objectOf(text: string, parse: (text: string) => unknown): { [name: string]: unknown } {
+function objectOf(text: string): { [name: string]: unknown } {
   try {
-    const body = parse(text)
+    const body = JSON.parse(text) as unknown
     if (typeof body === 'object' && body !== null && !Array.isArray(body)) return body as { [name: string]: unknown }
   } catch {
     // The parser's message would repeat a part of the body.
@@ -81,12 +91,4 @@ function unmet(schema: Schema, value: unknown): string | undefined {
     return fits ? undefined : `a whole number from ${minimum} to ${maximum}`
   }
   return schema.type === 'boolean' && typeof value !== 'boolean' ? 'true or false' : undefined
-}
-
-/** For `JSON.stringify`, which then writes each number as it stood: other languages have ids and amounts that JavaScript would round. */
-export function parseExactly(text: string): unknown {
-  const { rawJSON } = JSON as unknown as { rawJSON(text: string): unknown }
-  return JSON.parse(text, (_, value: unknown, context?: { readonly source: string }) =>
-    typeof value === 'number' && context && String(value) !== context.source ? rawJSON(context.source) : value,
-  )
 }

@@ -2,8 +2,9 @@ import { downstreamKeyOf, fingerprintOf, onceKey } from '../../idempotency/key.t
 import { type Codec, jsonCodec, recall, storedValue } from '../../idempotency/result-encoding.ts'
 import type { AlonceRecord, OnceRecord, RecordKey, StoredResult } from '../../records/record.ts'
 import { DAY_MS } from '../../records/time.ts'
-import { MAX_RESULT_BYTES, textOf } from '../../stores/raft/protocol.ts'
-import { parseExactly } from './fields.ts'
+import { bufferOf } from '../../stores/raft/codec-bytes.ts'
+import { MAX_RESULT_BYTES } from '../../stores/raft/protocol.ts'
+import type { Reserve } from './memory.ts'
 import { Problem, type Said } from './problem.ts'
 import { type Action, decoded, granted, plainly, type Resource } from './resource.ts'
 
@@ -14,24 +15,24 @@ const MAX_RETRY_AFTER_MS = 5000
 /** The library reads what this writes, and the other way round. */
 const exactJson: Codec = {
   id: jsonCodec.id,
-  encode: (value) => Buffer.from(JSON.stringify(value)),
-  decode: (bytes) => (bytes.length === 0 ? undefined : parseExactly(textOf(bytes))),
+  encode: (value) => Buffer.from(value as string),
+  decode: (bytes) => (bytes.length === 0 ? undefined : bytes),
 }
 
 const begin: Action = {
   summary: 'Begin the operation, or get its result',
-  fields: ['owner', 'leaseMs', 'fingerprint', 'hold', 'label', 'resent'],
+  fields: ['owner', 'leaseMs', 'fingerprint', 'downstream', 'hold', 'label', 'resent'],
   statuses: ['started', 'completed', 'in-progress', 'stuck', 'stale', 'mismatch'],
-  async run({ key, owner, leaseMs, fingerprint: payload, hold, label }, execute) {
+  async run({ key, owner, leaseMs, fingerprint: payload, downstream, hold, label }, execute, reserve) {
     const fingerprint = payload === undefined ? undefined : fingerprintOf(payload)
     // Only `complete` takes `retainMs`: whoever gave it here would believe that it counts for the result.
     const reply = await execute({ type: 'once.begin', key, owner, leaseMs, retainMs: DAY_MS, fingerprint, hold, label })
-    if (reply.outcome === 'completed') return completed(reply.result)
+    if (reply.outcome === 'completed') return completed(reply.result, reserve)
     if (reply.outcome === 'in-progress') return running(reply, reply.nowMs)
     if (reply.outcome !== 'started') return plainly(reply)
     return granted(reply, {
       attempt: reply.attempt,
-      downstreamKey: downstreamKeyOf({ record: key, epoch: reply.epoch, name: 'http' }),
+      downstreamKey: downstreamKeyOf({ record: key, epoch: reply.epoch, name: downstream }),
     })
   },
 }
@@ -61,11 +62,18 @@ const abandon: Action = {
 }
 
 /** It has run, even if the library has stored an error, or a result that is no JSON. */
-async function completed(stored: StoredResult): Promise<Said> {
+async function completed(stored: StoredResult, reserve: Reserve): Promise<Said> {
+  reserve(unfoldedBytes(stored))
   const recalled = await recall(stored, exactJson, '').catch((error: unknown) => ({ kind: 'rethrow', error }) as const)
   if (recalled.kind === 'replay') return { status: 'completed', result: recalled.value ?? null }
   const { name, message } = recalled.error as Error
   return { status: 'completed', error: { name, message } }
+}
+
+/** Gzip ends with that number (RFC 1952). */
+function unfoldedBytes({ codec, body }: StoredResult): number {
+  const bytes = bufferOf(body as Uint8Array)
+  return codec.endsWith('+gzip') && bytes.length >= 4 ? bytes.readUInt32LE(bytes.length - 4) : bytes.length
 }
 
 function running({ expiresAtMs = 0, label }: Pick<OnceRecord, 'expiresAtMs' | 'label'>, nowMs: number): Said {
@@ -85,10 +93,10 @@ function keyOf(segments: readonly string[], query: URLSearchParams): RecordKey {
   return onceKey(operation, { key, ...(scope !== null && { scope }) })
 }
 
-async function view(record: AlonceRecord | undefined, nowMs: number): Promise<object> {
+async function view(record: AlonceRecord | undefined, nowMs: number, reserve: Reserve): Promise<object> {
   if (record?.kind !== 'once') return { status: 'free' }
   const { result, retainUntilMs = 0, expiresAtMs = 0, hold } = record
-  if (result && retainUntilMs >= nowMs) return completed(result)
+  if (result && retainUntilMs >= nowMs) return completed(result, reserve)
   return hold || expiresAtMs >= nowMs ? running(record, nowMs) : { status: 'free' }
 }
 

@@ -44,7 +44,7 @@ export const STATUSES: { readonly [status in Status]: readonly [code: number, me
   forbidden: [403, 'A server without a secret serves no web page, and no other name than localhost.'],
   'not-found': [404, 'There is no such path. /openapi.json lists them.'],
   'wrong-method': [405, 'Actions take POST, and everything else GET.'],
-  'too-large': [413, 'A result may have at most 6 MiB.'],
+  'too-large': [413, 'A result may have at most 6 MiB, and any other request 64 KiB.'],
   'wrong-protocol': [426, 'Use one release of Alonce for client and server.'],
   error: [500, 'The server could not serve this request. Its log says why.'],
   unavailable: [503, 'Send the same request again. With maybeApplied, it may have been applied.'],

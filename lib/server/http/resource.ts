@@ -1,6 +1,7 @@
 import type { Command, ReplyTo } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import type { Fields } from './fields.ts'
+import type { Reserve } from './memory.ts'
 import { Problem, type Said, type Status } from './problem.ts'
 
 /** A kind of record, as HTTP shows it. The router and the OpenAPI file both follow this. */
@@ -13,7 +14,7 @@ export interface Resource {
   keyOf(segments: readonly string[], query: URLSearchParams): RecordKey
   readonly states: readonly string[]
   /** Without owners: whoever knows one can act in its name. */
-  view(record: AlonceRecord | undefined, nowMs: number): Promise<object>
+  view(record: AlonceRecord | undefined, nowMs: number, reserve: Reserve): Promise<object>
   readonly actions: { readonly [name: string]: Action }
 }
 
@@ -21,7 +22,7 @@ export interface Action {
   readonly summary: string
   readonly fields: readonly (keyof Fields)[]
   readonly statuses: readonly Status[]
-  run(request: Fields & { readonly key: RecordKey }, execute: Execute): Promise<Said>
+  run(request: Fields & { readonly key: RecordKey }, execute: Execute, reserve: Reserve): Promise<Said>
 }
 
 /** `nowMs`: when it was applied, by the cluster's time. Clients are told durations only. */

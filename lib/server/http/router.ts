@@ -8,7 +8,9 @@ import { HELLO_PATH } from '../peers/hello.ts'
 import type { Transport } from '../peers/transport.ts'
 import { type Audience, admit } from './access.ts'
 import { api } from './api.ts'
+import { jsonLine } from './json-text.ts'
 import { changeMembers } from './members.ts'
+import type { MemoryBudget } from './memory.ts'
 import { openApi } from './openapi.ts'
 import { Problem, type Said, STATUSES, saidOf } from './problem.ts'
 
@@ -16,6 +18,7 @@ import { Problem, type Said, STATUSES, saidOf } from './problem.ts'
 export interface Site {
   readonly settings: ServerSettings
   readonly transport: Transport
+  readonly memory: MemoryBudget
   /** @throws Problem until the member runs */
   desk(): Desk
   onError(error: unknown): void
@@ -88,7 +91,11 @@ export async function route(request: IncomingMessage, response: ServerResponse, 
     admit(request, page?.audience ?? 'clients', site.settings)
     if (page && !(page.method ? ['POST'] : ['GET', 'HEAD']).includes(request.method ?? '')) throw new Problem('wrong-method')
     if (page) return void (await page.serve(response, site))
-    const answer = await api(request, (kind, body) => site.desk().forwarder.ask(kind, body))
+    const answer = await api(
+      request,
+      (kind, body) => site.desk().forwarder.ask(kind, body),
+      (bytes) => site.memory.reserve(response, bytes),
+    )
     if ('view' in answer) sendJson(response, 200, answer.view)
     else say(response, answer.said)
   } catch (error) {
@@ -108,5 +115,5 @@ export function say(response: ServerResponse, said: Said): void {
 function sendJson(response: ServerResponse, code: number, body: object): void {
   response.statusCode = code
   response.setHeader('content-type', 'application/json').setHeader('cache-control', 'no-store')
-  response.end(`${JSON.stringify(body)}\n`)
+  response.end(jsonLine(body))
 }

@@ -7,6 +7,7 @@ import { decide } from './decision.ts'
 import { HASHES, type Hash, keyedHash } from './keyed-hash.ts'
 import { markTime, markWrite } from './marks.ts'
 import { type Recovery, recovered } from './recovery.ts'
+import { ReplayBudget } from './replays.ts'
 import { emptyState, piecesOf, type State, stateOf } from './snapshot.ts'
 import type { Page } from './table.ts'
 
@@ -27,6 +28,7 @@ export interface RecordMachineOptions {
 export class RecordMachine implements StateMachine {
   readonly #changed: RecordMachineOptions['changed']
   readonly #hash: Hash
+  readonly #replays = new ReplayBudget()
   #state: State
   #sweepAtMs = 0
 
@@ -92,7 +94,10 @@ export class RecordMachine implements StateMachine {
     if (!request) return encodeReply({ refused: 'unreadable' })
     const { command } = request
     const place = table.find(command.key)
-    const decision = readable(() => decide(request, table.get(place, timeMs), { marks, index }))
+    const stored = table.get(place, timeMs)
+    if (command.type === 'once.begin' && !this.#replays.take(index, stored?.length ?? 0))
+      return encodeReply({ refused: 'overloaded' })
+    const decision = readable(() => decide(request, stored, { marks, index }))
     if (!decision) return encodeReply({ refused: 'unreadable' })
     const { write, reply } = decision
     if (write) {

@@ -9,15 +9,16 @@ import { boolean, choice, type Format, number, text } from './codec-values.ts'
  * - `unreadable`: it is malformed, or does not fit the record under its key;
  * - `expired`: it was stamped after its deadline;
  * - `recovering`: it would grant a lease too soon after a backup was restored;
- * - `too-large`: its record has no room for another checkpoint.
+ * - `too-large`: its record has no room for another checkpoint;
+ * - `overloaded`: its entry of the log has too many large answers.
  */
 export interface Refused {
-  readonly refused: 'unreadable' | 'expired' | 'recovering' | 'too-large'
+  readonly refused: 'unreadable' | 'expired' | 'recovering' | 'too-large' | 'overloaded'
   readonly retryAfterMs?: number
 }
 
 const refused = struct<Refused>({
-  refused: choice('unreadable', 'expired', 'recovering', 'too-large'),
+  refused: choice('unreadable', 'expired', 'recovering', 'too-large', 'overloaded'),
   retryAfterMs: optional(number),
 })
 
