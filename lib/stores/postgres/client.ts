@@ -43,12 +43,19 @@ interface Pool {
 
 const isPool = (client: object): client is Pool => 'totalCount' in client && 'connect' in client
 
+/** That of the class which counts the connections, whatever a subclass or a proxy has put in its place. */
+function originalConnect(pool: object): unknown {
+  const prototype: Partial<Pool> | null = Object.getPrototypeOf(pool)
+  return prototype && (Object.hasOwn(prototype, 'totalCount') ? prototype.connect : originalConnect(prototype))
+}
+
 /**
- * Pools only. A wrapper may choose its database by who calls it (`AsyncLocalStorage`), and on a single connection the caller may have begun
+ * Plain pools only. A wrapper may choose its database by who calls it (`AsyncLocalStorage`), and on a single connection the caller may have begun
  * a transaction by the time that the batch is sent.
  */
 export const takesBatches = (client: PostgresClient): boolean =>
-  isPool(client) || ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
+  (isPool(client) && client.connect === originalConnect(client)) ||
+  ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
 
 /**
  * For records: each statement is a transaction of its own.

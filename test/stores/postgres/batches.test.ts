@@ -126,3 +126,22 @@ test('a client that chooses the database by its caller gets each write from that
   await Promise.all([...'ab'].flatMap((name) => tenant.run(name, () => insert(rows, name))))
   expect(sent).toEqual(['a by a', 'b by b'])
 })
+
+test.skipIf(serverMissing('postgres'))('I22 so does a pool whose connect() chooses the tenant’s schema', async () => {
+  const tenant = new AsyncLocalStorage<string>()
+  class TenantPool extends pg.Pool {
+    override async connect(): Promise<pg.PoolClient> {
+      const connection = await super.connect()
+      await connection.query(`SET search_path = ${tenant.getStore()}`)
+      return connection
+    }
+  }
+  const client = new TenantPool({ connectionString: serverUrl('postgres') })
+  const admin = new pg.Pool({ connectionString: serverUrl('postgres') })
+  onTestFinished(async () => void (await Promise.all([admin.end(), client.end()])))
+  const names = [...'ab'].map((name) => name + randomUUID().replaceAll('-', ''))
+  for (const name of names) await admin.query(`CREATE SCHEMA ${name}; ${postgresTable(`${name}.alonce`)}`)
+  const rows = postgresRows({ client })
+  await Promise.all(names.flatMap((name) => tenant.run(name, () => insert(rows, [name]))))
+  for (const name of names) expect((await admin.query(`SELECT key FROM ${name}.alonce`)).rows).toEqual([{ key: name }])
+})
