@@ -2,14 +2,16 @@
 services:
   alonce:
     build: .
-    command: [serve, --data, /var/lib/alonce, --listen, "0.0.0.0:7420"]
+    hostname: alonce
+    command: [serve, --data, /var/lib/alonce]
     environment:
       ALONCE_SECRET: ${ALONCE_SECRET:?Make one with openssl rand -hex 32}
+      ALONCE_LISTEN: "0.0.0.0:7420"
     ports: ["127.0.0.1:7420:7420"]
     volumes: ["records:/var/lib/alonce"]
     restart: unless-stopped
     healthcheck:
-      test: [CMD, alonce, status, --store, "raft://127.0.0.1:7420"]
+      test: [CMD, alonce, status]
       interval: 10s
 
 volumes:

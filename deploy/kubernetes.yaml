@@ -1,4 +1,6 @@
 # kubectl create secret generic alonce --from-literal=ALONCE_SECRET=$(openssl rand -hex 32)
+# kubectl exec alonce-0 -- alonce status
+# It needs three nodes. Applications take raft://:SECRET@ and the three addresses of ALONCE_MEMBERS.
 apiVersion: v1
 kind: Service
 metadata:
@@ -19,6 +21,8 @@ spec:
   replicas: 3
   # The first start waits for all three.
   podManagementPolicy: Parallel
+  # A new pod has a new IP address. Caches of DNS must forget the old one before the next pod goes.
+  minReadySeconds: 30
   selector:
     matchLabels: { app: alonce }
   template:
@@ -34,8 +38,14 @@ spec:
                 matchLabels: { app: alonce }
       containers:
         - name: alonce
-          image: alonce:0.1.0 # built from the Dockerfile beside this file
-          args: [serve, --data, /var/lib/alonce, --members, "alonce-0.alonce:7420,alonce-1.alonce:7420,alonce-2.alonce:7420"]
+          image: alonce:0.1.0 # build the Dockerfile beside this file, push it, and name your registry here
+          args: [serve, --data, /var/lib/alonce]
+          env:
+            - name: NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            # Clients are told these addresses, also those in other namespaces.
+            - name: ALONCE_MEMBERS
+              value: alonce-0.alonce.$(NAMESPACE).svc:7420,alonce-1.alonce.$(NAMESPACE).svc:7420,alonce-2.alonce.$(NAMESPACE).svc:7420
           envFrom: [{ secretRef: { name: alonce } }]
           ports: [{ containerPort: 7420 }]
           volumeMounts: [{ name: records, mountPath: /var/lib/alonce }]

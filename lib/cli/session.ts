@@ -142,7 +142,7 @@ export class Session {
     if (tableName !== undefined) return { tableName, namespace, region, endpoint }
     throw configInvalid(
       '--store',
-      'is missing: name a store, such as postgres://…, or set ALONCE_URL. For a DynamoDB table, give --table or set ALONCE_TABLE.',
+      'is missing: name a store, such as postgres://… or raft://127.0.0.1:7420, or set ALONCE_URL. For a DynamoDB table, give --table or set ALONCE_TABLE.',
     )
   }
 

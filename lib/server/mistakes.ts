@@ -40,6 +40,9 @@ export const twin = (data: string, { name, address }: Hello): string =>
 export const otherCluster = ({ address, group }: Hello, own: string): string =>
   `${address} belongs to cluster ${group?.clusterId}, this folder to ${own}. Nothing was exchanged. To move this member there, start it with an empty "data".`
 
+export const maybeAlive = (address: string): string =>
+  `A server is running at ${address}, and does not say whether it is of this cluster. Nothing was changed. Stop it, or set its ALONCE_SECRET and ALONCE_TLS_… here too.`
+
 export const otherMembers = (given: string, recorded: string): string =>
   `This member was started with ${given}, and its cluster has ${recorded}. The cluster's list counts; alonce members changes it.`
 
@@ -65,7 +68,7 @@ export function noLeader(members: readonly MemberStatus[]): string {
   const needed = Math.floor(voters.length / 2) + 1 - answering
   if (voters.length === 0) return 'This member has not received the records yet.'
   if (needed <= 0)
-    return 'No leader: an election is under way. If it lasts, disks are full, or too slow for the election timeout.'
+    return 'No leader: an election is under way. If it lasts, the others can’t reach this member (alonce status says why), or disks are full, or too slow for the election timeout.'
   return `No leader: ${answering} of ${voters.length} members answer${answering === 1 ? 's' : ''}; ${silent(voters)}. Locks and operations fail until ${needed} more ${needed === 1 ? 'is' : 'are'} back. Gone for good? alonce recover --help`
 }
 

@@ -2,7 +2,7 @@ import { isIPv4 } from 'node:net'
 import { resolve } from 'node:path'
 import { callable, flag, refuseUnknown, wholeNumber } from '../check.ts'
 import { configInvalid } from '../errors.ts'
-import { addressList, type HostAndPort, hostAndPort, secretOption } from '../stores/raft/endpoint.ts'
+import { addressList, addressText, type HostAndPort, hostAndPort, secretOption } from '../stores/raft/endpoint.ts'
 
 export interface RaftNodeOptions {
   /** The folder of the records, on a local disk. It is made if it is missing. Default: `./alonce-data`. */
@@ -103,7 +103,7 @@ export function serverSettings(options: RaftNodeOptions): ServerSettings {
   if (secret === undefined && !insecure && !isLoopback(listen.host))
     throw configInvalid(
       'listen',
-      'lets other machines in, so set "secret". If all of them may read and change every record, set "insecure".',
+      `is ${addressText(listen)}${options.listen ? '' : ' in a cluster'}, which lets other machines in, so set "secret". If all of them may read and change every record, set "insecure".`,
     )
   return { data: resolve(data), name, listen, secret, clientSecret, insecure, ...clusterSettings(options) }
 }

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { AlonceError } from '../errors.ts'
 import { after, isConfChange } from '../raft/core/entry.ts'
 import { type Seat, writeIdentity } from '../raft/group/identity-file.ts'
-import { randomId } from '../raft/group/record.ts'
+import { type GroupRecord, randomId } from '../raft/group/record.ts'
 import { type Disk, nodeDisk } from '../raft/log/disk.ts'
 import { lockFolder } from '../raft/log/folder.ts'
 import { isBatch } from '../raft/node/applier.ts'
@@ -12,9 +12,9 @@ import { endpointAt } from '../stores/raft/endpoint.ts'
 import { backupBytes } from './backup.ts'
 import { readCertificate } from './certificates.ts'
 import { OFFLINE } from './member.ts'
-import { folderError } from './mistakes.ts'
+import { folderError, maybeAlive } from './mistakes.ts'
 import type { ServerSettings } from './options.ts'
-import { identityOn, survey } from './peers/survey.ts'
+import { identityOn, isGuarded, survey } from './peers/survey.ts'
 import { Transport } from './peers/transport.ts'
 import { type Restored, restoreBackup } from './restore.ts'
 import { RecordMachine } from './state/machine.ts'
@@ -65,15 +65,23 @@ async function lastState(disk: Disk, seat: Seat, settings: ServerSettings): Prom
     await log.close()
   }
   const { clusterId } = state.group
+  await refuseRunning(state.group, settings)
+  const head = { clusterId, index: log.lastIndex, timeMs: state.timeMs, version: state.version, records: machine.size }
+  return backupBytes(head, machine.snapshot())
+}
+
+/** Two clusters would grant the same locks. A member that does not let us in is not dead: the secret may be missing in this shell. */
+async function refuseRunning(old: GroupRecord, settings: ServerSettings): Promise<void> {
   const access = { secret: settings.secret, tls: settings.tls && (await readCertificate(settings.tls)).pem }
-  const running = await survey(new Transport(settings, (address) => endpointAt(address, access)), state.group)
-  const alive = running.find(({ group }) => group?.clusterId === clusterId)
+  const running = await survey(new Transport(settings, (address) => endpointAt(address, access)), old)
+  const alive = running.find(({ group }) => group?.clusterId === old.clusterId)
   if (alive) {
     const message = `Member ${alive.name} of this cluster is running at ${alive.address}. Nothing was changed. Start this member again, or stop all others for good.`
     throw new AlonceError('STORE_UNAVAILABLE', message)
   }
-  const head = { clusterId, index: log.lastIndex, timeMs: state.timeMs, version: state.version, records: machine.size }
-  return backupBytes(head, machine.snapshot())
+  for (const { address } of old.members)
+    if (!running.some((other) => other.address === address) && (await isGuarded(address)))
+      throw new AlonceError('STORE_UNAVAILABLE', maybeAlive(address))
 }
 
 const nothingIn = (data: string): AlonceError =>

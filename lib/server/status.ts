@@ -55,11 +55,11 @@ export async function statusOf({ node, machine }: Member, surroundings: Surround
     if (timeMs < machine.grantsFromMs) return { status: 'recovering', problem: recovering(machine.grantsFromMs - timeMs) }
     return { status: 'ready', problem: silent(members) || undefined }
   }
-  const { id, role, term, applied, lastIndex } = node.status()
+  const { role, term, applied, lastIndex } = node.status()
   return {
     ...state(),
     clusterId: node.group.clusterId,
-    name: members.find((member) => member.id === id)?.name ?? '',
+    name: node.name,
     role,
     leader: members.find(({ leads }) => leads)?.name,
     members,

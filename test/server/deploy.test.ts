@@ -17,29 +17,30 @@ async function machine() {
   const [root, port] = [newFolder(), await freePort()]
   const here = ([command, ...args]: readonly string[]): string[] => {
     expect(command).toBe('alonce')
-    return args.map((arg) => arg.replace('/var/lib', root).replace(/[\d.]+:7420/, `127.0.0.1:${port}`))
+    return args.map((arg) => arg.replace('/var/lib', root))
   }
-  return { root, here }
+  // No flag may name the port: it would hide the operator's variables, also those of TLS.
+  return { root, here, env: { ALONCE_SECRET: SECRET, ALONCE_LISTEN: `127.0.0.1:${port}` } }
 }
 
 test('the systemd units serve from their state directory, and save a backup', async () => {
-  const { root, here } = await machine()
+  const { root, here, env } = await machine()
   const [server, backup] = [unitOf('alonce.service'), unitOf(unitOf('alonce-backup.timer')['Unit'] ?? '')]
   const commandOf = ({ ExecStart = '', StateDirectory = '' }): string[] => {
     mkdirSync(join(root, StateDirectory))
     return here(ExecStart.split(' '))
   }
   expect(backup['EnvironmentFile']).toBe(server['EnvironmentFile'])
-  const running = await started(commandOf(server), { ALONCE_SECRET: SECRET })
+  const running = await started(commandOf(server), env)
   await running.prints(new RegExp(`are in ${root}/${server['StateDirectory']}\\.`))
-  expect(await alonce(commandOf(backup), { ALONCE_SECRET: SECRET })).toMatchObject({ status: 0 })
+  expect(await alonce(commandOf(backup), env)).toMatchObject({ status: 0 })
   expect(running.out).not.toContain(SECRET)
 })
 
 test('the Compose file serves from its volume, and is healthy', async () => {
-  const { here } = await machine()
+  const { here, env } = await machine()
   const { command, environment, volumes, healthcheck } = parse(fileOf('compose.yaml')).services.alonce
-  const env = Object.fromEntries(Object.keys(environment).map((name) => [name, SECRET]))
+  expect(Object.keys(environment)).toEqual(Object.keys(env))
   expect(fileOf('Dockerfile')).toContain(`COPY alonce-${JSON.parse(fileOf('../package.json')).version}.tgz`)
   expect(volumes).toEqual([`records:${command[command.indexOf('--data') + 1]}`])
   const entrypoint = JSON.parse(/^ENTRYPOINT (.*)/m.exec(fileOf('Dockerfile'))?.[1] ?? '')
@@ -51,15 +52,14 @@ test('the Compose file serves from its volume, and is healthy', async () => {
 async function clusterOf(
   hosts: readonly string[],
   args: readonly string[],
-  env: Record<string, string> = {},
+  env: Record<string, string>,
 ): Promise<readonly string[]> {
-  const listed = env['ALONCE_MEMBERS'] ?? args[args.indexOf('--members') + 1] ?? ''
+  const listed = env['ALONCE_MEMBERS'] ?? ''
   const members = listed.split(',')
   expect(hosts.map((name) => addressesAt(serverSettings({ name, members, secret: SECRET }), 7420).told)).toEqual(members)
   const addresses = await Promise.all(hosts.map(newAddress))
   const start = async (ALONCE_LISTEN: string, i: number): Promise<unknown> => {
-    const here = (text: string): string =>
-      text.replace('/var/lib', newFolder).replace(listed, addresses.join()).replace('0.0.0.0:7420', ALONCE_LISTEN)
+    const here = (text: string): string => text.replace('/var/lib', newFolder).replace(listed, addresses.join())
     const own = { ...JSON.parse(here(JSON.stringify(env))), ALONCE_SECRET: SECRET, ALONCE_LISTEN, ALONCE_NAME: hosts[i] }
     return (await started(args.map(here), own)).prints(/ leads\./)
   }
@@ -75,16 +75,16 @@ test('the systemd unit makes a cluster with the line that it names', async () =>
 
 test('the Compose file of three makes a cluster, each member with its own volume', async () => {
   const { services } = parse(fileOf('compose.cluster.yaml'), { merge: true })
-  const { command } = services.a
+  const { command, environment } = services.a
   for (const hostname of Object.keys(services))
     expect(services[hostname]).toMatchObject({ hostname, command, volumes: [`${hostname}:${command[2]}`] })
-  await clusterOf(Object.keys(services), command)
+  await clusterOf(Object.keys(services), command, environment)
 })
 
 test('the StatefulSet makes a cluster whose probes answer, and its budget keeps a majority', async () => {
   const [service, { metadata, spec }, budget] = parseAllDocuments(fileOf('kubernetes.yaml')).map((document) => document.toJS())
   const { labels } = spec.template.metadata
-  const [{ args, volumeMounts, livenessProbe, readinessProbe }] = spec.template.spec.containers
+  const [{ args, env, volumeMounts, livenessProbe, readinessProbe }] = spec.template.spec.containers
   expect(service).toMatchObject({
     metadata: { name: spec.serviceName },
     spec: { selector: labels, publishNotReadyAddresses: true },
@@ -93,7 +93,8 @@ test('the StatefulSet makes a cluster whose probes answer, and its budget keeps 
   expect(budget.spec.maxUnavailable).toBeLessThan(spec.replicas / 2)
   expect(volumeMounts).toEqual([{ name: spec.volumeClaimTemplates[0].metadata.name, mountPath: args[2] }])
   const pods = Array.from({ length: spec.replicas }, (_, i) => `${metadata.name}-${i}`)
-  for (const address of await clusterOf(pods, args))
+  const [namespace, { name, value }] = env
+  for (const address of await clusterOf(pods, args, { [name]: value.replaceAll(`$(${namespace.name})`, 'shop') }))
     for (const { httpGet } of [livenessProbe, readinessProbe])
       await expect.poll(async () => (await fetch(`http://${address}${httpGet.path}`)).status).toBe(200)
 })

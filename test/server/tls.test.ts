@@ -11,7 +11,7 @@ import { askHello } from '../../lib/server/peers/hello.ts'
 import { endpointAt } from '../../lib/stores/raft/endpoint.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { pay, three } from './cluster.ts'
-import { newFolder } from './running.ts'
+import { alonce, embedded, newFolder } from './running.ts'
 
 const page = readFileSync(join(import.meta.dirname, '../../docs/operate/cluster.md'), 'utf8')
 
@@ -47,6 +47,21 @@ test('members need a certificate of the authority, clients none; one near its en
   const shown = await promisify(exec)(`openssl s_client -connect ${address} < /dev/null`)
   expect(shown.stdout).toContain(readFileSync(files.cert, 'utf8'))
   expect(await pay(store, 'second')).toBe('first')
+})
+
+test('the page’s certificates pass the strict check, which Python makes since 3.13', async () => {
+  const { ca, cert } = (await authority(5)).files
+  expect((await promisify(exec)(`openssl verify -x509_strict -CAfile ${ca} ${cert}`)).stdout).toContain('OK')
+})
+
+test('commands name a forgotten authority and a certificate near its end; recover sees a member behind TLS', async () => {
+  const [{ files: tls }, data] = [await authority(5), newFolder()]
+  const a = await embedded({ name: 'a', data, tls })
+  await embedded({ name: 'b', join: [a.address], tls })
+  expect.soft((await alonce(['status', '--store', `rafts://${a.address}`])).err).toContain('?ca=')
+  expect.soft((await alonce(['doctor', '--store', `rafts://${a.address}?ca=${tls.ca}`])).out).toMatch(/warning +raft.certificate/)
+  await a.stop()
+  expect((await alonce(['recover', '--data', data, '--accept-loss'])).err).toContain('A server is running at')
 })
 
 test('it warns 30, 7 and 1 days before the end, and at the end; a damaged file changes nothing', async () => {

@@ -1,3 +1,6 @@
+import { DAY_MS } from '../../records/time.ts'
+import { systemClock } from '../../runtime.ts'
+import type { MemberStatus } from '../../server/mistakes.ts'
 import type { RaftAddress } from '../../stores/address.ts'
 import { callSettings } from '../../stores/call-options.ts'
 import { RaftClient } from '../../stores/raft/client.ts'
@@ -5,6 +8,7 @@ import { ClusterLink } from '../../stores/raft/cluster-link.ts'
 import { decodeRecord } from '../../stores/raft/codec.ts'
 import { type Endpoint, endpointsAt } from '../../stores/raft/endpoint.ts'
 import type { Backend, Finding, ListPage, ListQuery } from '../backend.ts'
+import { iso } from '../format.ts'
 import { UsageError } from '../host.ts'
 import { positionOf, startOf } from '../position.ts'
 import { leaderOf, megabytes } from './requests.ts'
@@ -49,14 +53,27 @@ const LOG_BYTES = 200e6
 
 async function diagnose(endpoints: readonly Endpoint[]): Promise<readonly Finding[]> {
   try {
-    const { status, problem, freeBytes, recordBytes, data } = (await leaderOf(endpoints)).status
+    const { status, problem, freeBytes, recordBytes, data, members, certificateEndsAtMs } = (await leaderOf(endpoints)).status
     const wanted = LOG_BYTES + 2 * recordBytes
     const remedy = freeBytes < wanted ? `Keep ${megabytes(wanted)} free, for the log and the next snapshot.` : undefined
     return [
       { check: 'raft.server', severity: status !== 'ready' ? 'error' : problem ? 'warning' : 'ok', found: problem ?? 'ready' },
       { check: 'raft.disk', severity: remedy ? 'warning' : 'ok', found: `${megabytes(freeBytes)} free in ${data}`, remedy },
+      ...(members.length > 1 ? [reserveOf(members)] : []),
+      ...(certificateEndsAtMs === undefined ? [] : [certificateUntil(certificateEndsAtMs)]),
     ]
   } catch (error) {
     return [{ check: 'raft.server', severity: 'error', found: (error as Error).message }]
   }
+}
+
+function reserveOf(members: readonly MemberStatus[]): Finding {
+  const voters = members.filter(({ voter }) => voter).length
+  const remedy = voters < 3 ? 'It takes three voters to go on when one is lost. Add a member: alonce serve --join' : undefined
+  return { check: 'raft.members', severity: remedy ? 'warning' : 'ok', found: `voters: ${voters} of ${members.length}`, remedy }
+}
+
+function certificateUntil(endsAtMs: number): Finding {
+  const remedy = endsAtMs - systemClock.wall() < 30 * DAY_MS ? 'Renew it, and look at those of the other members.' : undefined
+  return { check: 'raft.certificate', severity: remedy ? 'warning' : 'ok', found: `ends ${iso(endsAtMs)}`, remedy }
 }

@@ -42,6 +42,7 @@ export async function backup(session: Session, file: string): Promise<number> {
   try {
     const bytes = await save(response, partial, session)
     const head = await checkBackup(partial)
+    await keepIfForeign(file, head.clusterId, session)
     await rename(partial, file)
     await using folder = await open(dirname(file))
     await folder.sync()
@@ -52,6 +53,15 @@ export async function backup(session: Session, file: string): Promise<number> {
     await rm(partial, { force: true }).catch(() => undefined)
     throw fileError(file, error)
   }
+}
+
+/** A server that has lost its folder starts as a new, empty cluster. The next scheduled backup must not destroy the last good one. */
+async function keepIfForeign(file: string, clusterId: string, session: Session): Promise<void> {
+  const older = await checkBackup(file).catch(() => undefined)
+  if (!older || older.clusterId === clusterId) return
+  const kept = `${file}.${older.clusterId.slice(0, 8)}`
+  await rename(file, kept)
+  session.log({ event: 'kept', file: kept }, `The backup before this one is of another cluster, and is kept as ${kept}.`)
 }
 
 async function save(response: AsyncIterable<Buffer>, path: string, { host: { err } }: Session): Promise<number> {

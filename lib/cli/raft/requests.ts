@@ -19,15 +19,21 @@ export async function fetched(
   const request = get(endpoint, path, { ...options, timeout: SILENCE_MS }).on('error', () => undefined)
   request.on('timeout', () => request.destroy(new Error('Timed out')))
   const [response] = (await once(request, 'response').catch((cause) => {
-    const question =
-      cause.code === 'ECONNRESET' && !endpoint.tls ? 'If it uses TLS, write rafts://.' : 'Is alonce serve running there?'
-    throw new AlonceError('STORE_UNAVAILABLE', `${whyUnanswered(cause, endpoint.name)} ${question}`, { cause })
+    throw new AlonceError('STORE_UNAVAILABLE', `${whyUnanswered(cause, endpoint.name)} ${remedyFor(cause, endpoint)}`, { cause })
   })) as [IncomingMessage]
   if (response.statusCode === 200) return response
   const { status, detail = '' } = ((await json(response).catch(() => undefined)) ?? {}) as { status?: string; detail?: string }
   if (status === 'invalid') throw new UsageError(detail)
   if (status === 'uncertain') throw new AlonceError('OUTCOME_UNCERTAIN', detail)
   throw status === 'unavailable' ? new AlonceError('STORE_UNAVAILABLE', detail) : refusalOf(endpoint, response)
+}
+
+function remedyFor({ code = '' }: NodeJS.ErrnoException, { tls }: Endpoint): string {
+  if (code === 'ECONNRESET' && !tls) return 'If it uses TLS, write rafts://.'
+  if (code === 'EPROTO') return 'If it does not use TLS, write raft://.'
+  if (/CERT|SIGNATURE/.test(code))
+    return 'Its certificate must be valid, name this host, and be of the authority in the URL: ?ca=ca.pem'
+  return 'Is alonce serve running there?'
 }
 
 export interface Found {
@@ -50,9 +56,13 @@ export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
     if (leads(found)) enough.abort()
     return found
   }
-  const asked = endpoints.map(ask)
-  const answers = (await Promise.allSettled(asked)).flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []))
-  return answers.find(leads) ?? answers[0] ?? (await (asked[0] as Promise<Found>))
+  const asked = await Promise.allSettled(endpoints.map(ask))
+  const answers = asked.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []))
+  const best = answers.find(leads) ?? answers[0]
+  if (best) return best
+  // What a server has said tells more than a connection that has failed.
+  const errors = asked.map((answer) => (answer as PromiseRejectedResult).reason as Error)
+  throw errors.find(({ cause }) => !cause) ?? errors[0]
 }
 
 const leads = ({ status }: Found): boolean => status.role === 'leader' && status.status !== 'no-leader'

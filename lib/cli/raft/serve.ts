@@ -54,11 +54,14 @@ export async function serve(session: Session, options: ServeOptions): Promise<nu
   return STATUS.done
 }
 
-function greeting({ address, status }: RunningServer, { secret, listen, tls }: ServerSettings): string {
-  const [header, user] = secret === undefined ? ['', ''] : [' -H "Authorization: Bearer $ALONCE_SECRET"', ':$ALONCE_SECRET@']
+function greeting({ address, status }: RunningServer, { secret, clientSecret, listen, members, tls }: ServerSettings): string {
+  const variable = clientSecret === secret ? '$ALONCE_SECRET' : '$ALONCE_CLIENT_SECRET'
+  const [header, user] = secret === undefined ? ['', ''] : [` -H "Authorization: Bearer ${variable}"`, `:${variable}@`]
   const [http, raft, query] = tls ? [`--cacert ${tls.ca} https`, 'rafts', `?ca=${tls.ca}`] : ['http', 'raft', '']
   const beyond = listen.host === '0.0.0.0' || listen.host === '::' ? ' and all other addresses of this machine' : ''
-  const servers = status.members.length > 1 ? status.members.map((member) => member.address).join(',') : address
+  // The recorded members are those of the last snapshot, until the log is applied.
+  const all = members.length > 0 ? members : status.members.map((member) => member.address)
+  const servers = all.length > 1 ? all.join(',') : address
   return `Alonce serves on ${address}${beyond}, as member ${status.name} of cluster ${status.clusterId.slice(0, 8)}.
 Its records are in ${status.data}.
 
@@ -86,7 +89,7 @@ function founded(session: Session, restored: Restored, settings: ServerSettings)
   session.print(
     { ...restored, data: settings.data },
     `Restored ${restored.records} records as the new cluster ${restored.clusterId.slice(0, 8)}, and raised all fences. Operations that they lack can run again.
-Make sure that all old members are stopped for good, then: alonce serve --data ${settings.data}
+Make sure that all old members are stopped for good. Then, with your usual options: alonce serve --data ${settings.data}
 It grants nothing for its first ${durationText(restored.quietMs)}, because earlier holders may still be at work.
 `,
   )

@@ -40,16 +40,21 @@ function decide(own: Hello, round: Round): Decision {
   const [first] = seated
   if (!first) return decideFounding(own, round)
   const other = seated.find(({ group }) => group.clusterId !== first.group.clusterId)
-  if (!other) return decideJoining(own, seated.map(({ group }) => group).reduce(newer))
+  if (!other) return decideJoining(own, seated.map(({ group }) => group).reduce(newer), round)
   const clusters = `${first.address} belongs to cluster ${first.group.clusterId}, ${other.address} to ${other.group.clusterId}`
   return { waiting: `${clusters}. This member joins neither. Are the addresses right?` }
 }
 
-function decideJoining({ name, address, diskId }: Hello, group: GroupRecord): Decision {
+function decideJoining({ name, address, diskId }: Hello, group: GroupRecord, { answers }: Round): Decision {
   const recorded = group.members.find((member) => member.diskId === diskId)
   if (recorded) return { seat: { id: recorded.id, group } }
-  if (!group.members.some((member) => member.name === name))
-    return { group, waiting: `Waiting for the leader of cluster ${group.clusterId} to add ${name}.` }
+  const namesake = group.members.find((member) => member.name === name)
+  if (!namesake) return { group, waiting: `Waiting for the leader of cluster ${group.clusterId} to add ${name}.` }
+  if (answers.some((answer) => answer.diskId === namesake.diskId))
+    return {
+      group,
+      waiting: `Member ${name} is running at ${namesake.address}. Start this one with another name and a new folder.`,
+    }
   const remedy = `To take its place: alonce members replace ${name} --by ${address}`
   return {
     group,

@@ -27,7 +27,7 @@ export interface MemberOptions extends Omit<NodeOptions, 'id' | 'group' | 'start
   readonly signal?: AbortSignal | undefined
 }
 
-export type MemberNode = RaftNode & { readonly members: Pick<Roster, 'remove' | 'replace'> }
+export type MemberNode = RaftNode & { readonly name: string; readonly members: Pick<Roster, 'remove' | 'replace'> }
 
 const FOUNDER = 1 as MemberId
 const NO_PEERS: Peers = { ask: () => Promise.reject(new Error('no transport')), listen: () => undefined }
@@ -59,7 +59,7 @@ export async function openMember(options: MemberOptions): Promise<MemberNode> {
   }
   const node = new RaftNode({ ...seated, onTick: () => members.tick() }, parts)
   const members: Roster = new Roster(node, { ...own, group: seat.group }, peers)
-  return Object.assign(node, { members })
+  return Object.assign(node, { name: identity.name, members })
 }
 
 /** A backup is restored by one member; the others join it. */

@@ -48,7 +48,7 @@ const REASONS: { readonly [code: string]: string } = {
   403: 'it does not accept this member’s certificate or host name',
   409: 'another member, or an empty folder, is at its address',
   426: 'it runs a release with another protocol',
-  503: 'it is starting',
+  503: 'it is starting, or its folder is empty',
 }
 
 export const refusal = ({ statusCode = 0 }: IncomingMessage): Error =>

@@ -1,9 +1,13 @@
+import { once } from 'node:events'
+import type { IncomingMessage } from 'node:http'
 import { AlonceError } from '../../errors.ts'
 import { type FolderIdentity, IDENTITY_FILE, readIdentity } from '../../raft/group/identity-file.ts'
 import { addressesOf, type Hello } from '../../raft/group/peers.ts'
 import type { GroupRecord } from '../../raft/group/record.ts'
 import type { Disk } from '../../raft/log/disk.ts'
+import { endpointAt, get } from '../../stores/raft/endpoint.ts'
 import { otherCluster, twin } from '../mistakes.ts'
+import { HELLO_PATH } from './hello.ts'
 import type { Transport } from './transport.ts'
 
 export const identityOn = async (disk: Disk): Promise<FolderIdentity | undefined> =>
@@ -22,6 +26,21 @@ export async function survey(transport: Transport, group: GroupRecord, except?: 
   const lookAround = async (known: GroupRecord): Promise<readonly Hello[]> =>
     (await Promise.all(addressesOf(transport, known).map(look))).flat()
   return await lookAround(group)
+}
+
+const KNOCK_MS = 5000
+
+/** Whether a server there demands a secret or a certificate. It is sent neither, so its own certificate does not matter. */
+export async function isGuarded(address: string): Promise<boolean> {
+  const options = { method: 'POST', timeout: KNOCK_MS, rejectUnauthorized: false }
+  const knocks = [{}, { tls: {} }].map(async (access) => {
+    const request = get(endpointAt(address, access), HELLO_PATH, options)
+    request.on('timeout', () => request.destroy(new Error('timed out'))).on('error', () => undefined)
+    const [response] = (await once(request, 'response').catch(() => [])) as [IncomingMessage?]
+    request.destroy()
+    return response?.statusCode === 401 || response?.statusCode === 403
+  })
+  return (await Promise.all(knocks)).includes(true)
 }
 
 /** Before a folder that has served says a word. @throws AlonceError if it is a copy, or the given members are all of another cluster */

@@ -73,6 +73,19 @@ describe('the first start', () => {
     expect([fleet.roll, fleet.node('a').id, fleet.process('a').machine.executed]).toEqual(['BCA', 4, ['x']])
   })
 
+  test('who has the name of a running member is not told to replace it', async () => {
+    const running: Hello = { name: 'a', diskId: 'old', address: 'a:1', listed: [], group: undefined }
+    const peers = {
+      join: ['a:1'],
+      ask: async () => ({ ...running, group: foundingRecord('id', [running], 0) }),
+      listen: () => undefined,
+    }
+    const said: string[] = []
+    const ports = { peers, pause: () => Promise.reject(new Error('waits')), waiting: (text: string) => said.push(text) }
+    await expect(firstStart({ ...running, diskId: 'new', address: 'a:2' }, ports)).rejects.toThrow('waits')
+    expect(said).toEqual(['Member a is running at a:1. Start this one with another name and a new folder.'])
+  })
+
   test('one of two founders becomes a learner', async () => {
     expect(['Ab', 'aB']).toContain((await Fleet.of('ab')).roll)
   })

@@ -1,0 +1,60 @@
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { addressesAt } from '../../lib/server/addresses.ts'
+import { serverSettings } from '../../lib/server/options.ts'
+import { member, newAddress, pay } from './cluster.ts'
+import { alonce, embedded, newFolder, SECRET, serving } from './running.ts'
+
+test('a server that has lost its folder does not overwrite the last good backup', async () => {
+  const [lost, empty, file] = [await embedded(), await embedded(), join(newFolder(), 'latest')]
+  const backup = ({ address }: { address: string }) => alonce(['backup', file, '--store', `raft://${address}`])
+  await pay(lost.store, 'first')
+  await backup(lost)
+  const good = readFileSync(file)
+  const [, kept = file] = /is kept as (\S+)\.\n/.exec((await backup(empty)).err) ?? []
+  expect(await backup(empty)).toMatchObject({ status: 0, err: '' })
+  expect(readFileSync(kept).equals(good)).toBe(true)
+})
+
+test('a second member: doctor says that it is no reserve, and recover without the secret does not take it for dead', async () => {
+  const data = newFolder()
+  const a = await embedded({ name: 'a', data, secret: SECRET })
+  const b = await embedded({ name: 'b', join: [a.address], secret: SECRET })
+  expect.soft((await alonce(['doctor', '--store', `raft://:${SECRET}@${a.address}`])).out).toMatch(/warning +raft.members/)
+  await a.stop()
+  expect(await alonce(['recover', '--data', data, '--accept-loss'])).toMatchObject({
+    status: 1,
+    err: expect.stringContaining(`A server is running at ${b.address}`),
+  })
+})
+
+test('a member that has joined knows its name before it has applied its log', async () => {
+  const [a, data] = [await embedded({ name: 'a' }), newFolder()]
+  for (let i = 0; i < 40; i++) await pay(a.store, 'x'.repeat(30_000), `p${i}`)
+  const b = await embedded({ name: 'b', data, join: [a.address] })
+  await expect.poll(async () => (await fetch(`http://${b.address}/health/ready`)).status).toBe(200)
+  await b.stop()
+  expect((await serving({ data })).running.out).toContain('as member b of')
+})
+
+test('applications are shown their own secret’s variable', async () => {
+  const { running } = await serving({}, { ALONCE_SECRET: SECRET, ALONCE_CLIENT_SECRET: `${SECRET}-2` })
+  expect(running.out).toContain('raft://:$ALONCE_CLIENT_SECRET@')
+})
+
+test('status says what a member waits for, although the first address is dead', async () => {
+  const address = await newAddress()
+  const all = `127.0.0.1:1,${address}`
+  await (await member({ name: 'b', address, flags: ['--members', all] })).running.prints(/Waiting/)
+  expect((await alonce(['status', '--store', `raft://${all}`])).err).toContain('Waiting for 1 more')
+})
+
+test.each([
+  ['b.example.com', 'a:7420,b:7420', 'b:7420'],
+  ['b.example.com', 'b:7420,b.example.com:7420', 'b.example.com:7420'],
+  ['b', '127.0.0.1:7421,127.0.0.1:7420', '127.0.0.1:7420'],
+  ['b', '127.0.0.1:7420,a.invalid:7420', expect.not.stringContaining('127.0.0.1')],
+])('the host %s looks for itself in %s', (name, list, own) => {
+  expect(addressesAt(serverSettings({ name, members: list.split(','), secret: SECRET }), 7420).told).toEqual(own)
+})
