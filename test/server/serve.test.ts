@@ -65,7 +65,7 @@ describe('each mistake has its sentence', () => {
     await killed(running)
     const body = ' {"format":99}\n'
     writeFileSync(join(data, 'identity'), crc32(body).toString(16).padStart(8, '0') + body)
-    expect(await refusal(data)).toMatch(/^1 .*identity.*Start the .* that wrote/)
+    expect(await refusal(data)).toMatch(/^1 .*identity.*Install the release that wrote/)
   })
 
   test('a pause; what was given up during it takes no lock', async () => {
