@@ -95,8 +95,10 @@ interface Finish<A> {
 async function finish<A>(attempt: Attempt, { answers, run, refuse, stores }: Finish<A>): Promise<A> {
   /** What the handler has given to `transact` or `complete`. If that was written, it is the answer, whatever the handler returns. */
   let offered: { readonly answer: A; readonly kept: unknown } | undefined
+  let reading: Promise<unknown> | undefined
   const offer = async <R>(source: 'transact' | 'complete', result: R, write: (kept: unknown) => Promise<unknown>): Promise<R> => {
-    const kept = await keptOf(result, answers, source)
+    reading = keptOf(result, answers, source)
+    const kept = await reading
     offered = { answer: result as unknown as A, kept }
     await write(kept)
     return result
@@ -114,6 +116,8 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, stores }: Fin
   }
   if (isStillRead(answer)) attempt.silence()
   const { kept, policy, isStream } = await judged(answer, answers, stores)
+  // A transaction that the handler has not waited for must begin before the attempt ends.
+  await reading?.catch(() => undefined)
   let outcome: unknown
   try {
     outcome = await attempt.complete(kept, policy)

@@ -1,6 +1,7 @@
 import middy from '@middy/core'
 import { AlonceError, currentOperation, makeIdempotent, type Operation, type Store, withIdempotency } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
+import { fetchIdempotency } from 'alonce/http'
 import { aloncePlugin, idempotent } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import type { Transactions } from '../../../lib/stores/transaction.ts'
@@ -316,6 +317,20 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     })
     expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'TRANSACTION_REFUSED' } })
     expect(await s.world.run(withIdempotency(options(a), () => 'another run'))).toBe('another run')
+  })
+
+  test('H3 behind HTTP too it is waited for, while its response is still being read', async () => {
+    const s = await effectsStage()
+    const pay = fetchIdempotency(
+      () => {
+        const paid = currentOperation().transact([s.accounts.add('alice', 5)], new Response('paid'))
+        paid.catch(() => undefined)
+        return new Response(null, { status: 204 })
+      },
+      { store: s.actor().store, operation: 'pay' },
+    )
+    await s.world.run(pay(new Request('https://example.com', { method: 'POST', headers: { 'Idempotency-Key': 'p1' } })))
+    expect(await s.accounts.read('alice')).toMatchObject({ cents: 5 })
   })
 
   test('after it, the handle changes nothing more', async () => {
