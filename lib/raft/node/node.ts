@@ -259,11 +259,9 @@ export class RaftNode {
     this.#tick++
     this.#guard(() => {
       this.#readClock()
-      // A member that can't write can't vote for itself either, so it starts no election.
-      if (!this.#room.writer.isFull || this.#office.role === 'leader') this.#core.tick()
+      this.#office.tick(this.#room.writer)
       this.#room.tick()
       if (this.#office.canStamp) this.#versions.tick(this.#leadership)
-      if (!this.#canWrite) this.#office.handOver()
       this.#options.onTick?.()
       this.#admission.expire()
       this.#reads.expire(this.#tick, this.#office.hint)

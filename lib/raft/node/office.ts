@@ -2,6 +2,9 @@ import { type Entry, type MemberId, NONE, type Term } from '../core/entry.ts'
 import type { RaftCore } from '../core/raft-core.ts'
 import type { Ready, Role } from '../core/ready.ts'
 import { transferTarget } from '../core/status.ts'
+import type { LogWriter } from './log-writer.ts'
+
+const MAX_BACK_OFF = 16
 
 /** Whether this member leads, and who does otherwise, as of the last `Ready`. */
 export class Office {
@@ -12,6 +15,10 @@ export class Office {
   #canStamp = false
   /** To whom this member has handed over. Of use until it hears from the next leader. */
   #successor: MemberId = NONE
+  #ticks = 0
+  #termsWithoutLeader = 0
+  /** For how long the others have committed more than this leader has written. */
+  #behindTicks = 0
 
   constructor(core: RaftCore, term: Term) {
     this.#core = core
@@ -42,11 +49,33 @@ export class Office {
     const { role = this.#role, lead = this.#lead } = softState ?? {}
     if (role !== 'follower' || lead !== NONE) this.#successor = this.#core.transferee
     if (term === this.#term && role === this.#role && lead === this.#lead) return false
+    this.#termsWithoutLeader = lead === NONE ? this.#termsWithoutLeader + Number(term !== this.#term) : 0
     this.#term = term
     this.#role = role
     this.#lead = lead
     this.#canStamp = false
     return true
+  }
+
+  /** The protocol's clock, which has to wait for disks that are slower than the election timeout. */
+  tick(writer: LogWriter): void {
+    if (this.#role === 'leader') this.#tickLeader(writer)
+    // A member can't vote for itself while its disk is full, or has not taken its last vote.
+    else if (!writer.isFull && (this.#lead !== NONE || !writer.isBusy)) this.#tickElection()
+  }
+
+  /** Each election gets twice the time of the one that failed: a voter's disk may be slow. */
+  #tickElection(): void {
+    const backOff = Math.min(MAX_BACK_OFF, 2 ** Math.max(0, this.#termsWithoutLeader - 1))
+    if (++this.#ticks % backOff === 0) this.#core.tick()
+  }
+
+  /** It hands over only to a majority that writes without it. Any other would elect nobody, and reads would end too. */
+  #tickLeader({ isFull, stalledTicks }: LogWriter): void {
+    this.#core.tick()
+    const { id, commit, progress } = this.#core.status()
+    this.#behindTicks = progress.some((each) => each.id === id && each.match < commit) ? this.#behindTicks + 1 : 0
+    if (Math.min(this.#behindTicks, stalledTicks) > (isFull ? 0 : this.#core.electionTicks)) this.handOver()
   }
 
   applied({ term }: Entry): void {
