@@ -1,9 +1,20 @@
 import type { Duplex } from 'node:stream'
 import { type Frame, FrameReader, FrameWriter, MAX_ANSWER_BYTES, MAX_REQUEST_BYTES } from '../stores/raft/frames.ts'
-import { type Answer, jsonBody, OUTCOMES, REQUEST_KINDS, type RequestKind, type ServerHello } from '../stores/raft/protocol.ts'
+import {
+  type Answer,
+  jsonBody,
+  NO_BODY,
+  OUTCOMES,
+  REQUEST_KINDS,
+  type RequestKind,
+  type ServerHello,
+} from '../stores/raft/protocol.ts'
 import { bare } from './service.ts'
 
 export type Ask = (kind: RequestKind, body: Uint8Array, done: (answer: Answer) => void) => void
+
+/** For each part of a large request: those that wait behind it must not take the server for dead. No request has this id. */
+const SIGN_OF_LIFE: Frame = { id: 2 ** 31, code: 0, body: NO_BODY }
 
 /** The library's clients, each after its upgrade. */
 export class Connections {
@@ -34,6 +45,7 @@ export class Connections {
       this.#beforeReading()
       const frames = socket.destroyed ? undefined : reader.read(chunk)
       if (!frames) socket.destroy()
+      if (frames?.length === 0) writer.write(SIGN_OF_LIFE)
       for (const frame of frames ?? []) this.#answer(frame, writer)
       // A client that takes no answers gets to ask no more.
       if (socket.writableNeedDrain) socket.pause()

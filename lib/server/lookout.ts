@@ -16,6 +16,7 @@ export class Lookout {
   #looksWithoutLeader = 0
   #complaint: string | undefined
   #fullLooks = 0
+  #writesGoTo: string | undefined
 
   constructor(node: RaftNode, surroundings: Surroundings, report: (event: ServerEvent) => void) {
     this.#node = node
@@ -50,15 +51,17 @@ export class Lookout {
     if (given !== '' && given !== recorded) this.#report({ event: 'members', message: otherMembers(given, recorded) })
   }
 
-  /** At the second look: a leader has handed over by then. */
+  /** At the second look, when most leaders have handed over, and again when writes go elsewhere. */
   async #lookAtDisk(): Promise<void> {
-    const { data, neededBytes } = this.#surroundings
-    if (neededBytes === undefined) {
+    const { data, lack } = this.#surroundings
+    const leader = otherLeader(this.#node)
+    if (!lack) {
       if (this.#fullLooks >= 2) this.#report({ event: 'disk-free', message: `There is room in ${data} again. Writes go on.` })
       this.#fullLooks = 0
-    } else if (++this.#fullLooks === 2) {
+    } else if (++this.#fullLooks === 2 || (this.#fullLooks > 2 && leader !== this.#writesGoTo)) {
+      this.#writesGoTo = leader
       const freeBytes = await freeBytesIn(data)
-      this.#report({ event: 'disk-full', message: diskFull({ data, freeBytes, neededBytes }, otherLeader(this.#node)) })
+      this.#report({ event: 'disk-full', message: diskFull({ data, freeBytes, ...lack }, leader) })
     }
   }
 }

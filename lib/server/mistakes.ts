@@ -1,5 +1,6 @@
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import type { Hello } from '../raft/group/peers.ts'
+import type { Shortage } from '../raft/log/failure.ts'
 
 /** What an operator is told when something is wrong: what it is, and what to do. */
 
@@ -25,11 +26,24 @@ export function folderError(data: string, cause: unknown): AlonceError {
   return code === 'LOG_FAILED' ? unavailable(message) : new AlonceError('STORE_SCHEMA', message, { cause })
 }
 
+/** Why nothing can be written. */
+export interface Lack {
+  readonly shortage: Shortage
+  readonly neededBytes: number
+}
+
+const meanwhile = (leader: string | undefined): string => `Reads go on, writes ${leader ? `go to ${leader}` : 'fail'}.`
+
+export const diskHangs = (data: string, ms: number, leader: string | undefined): string =>
+  `A write to ${data} has not ended for ${Math.round(ms / 1000)} s. ${meanwhile(leader)} Look at the disk.`
+
 export const diskFull = (
-  { data, freeBytes, neededBytes }: { data: string; freeBytes: number; neededBytes: number },
+  { data, freeBytes, neededBytes, shortage }: Lack & { data: string; freeBytes: number },
   leader: string | undefined,
 ): string =>
-  `No room in ${data} (${Math.floor(freeBytes / 1e6)} MB free, ${Math.ceil(neededBytes / 1e6)} needed). Reads go on, writes ${leader ? `go to ${leader}` : 'fail'}. It continues by itself when there is room.`
+  shortage === 'open-files'
+    ? `Too many open files to write to ${data}. ${meanwhile(leader)} It continues by itself when clients leave. Raise ulimit -n.`
+    : `No room in ${data} (${Math.floor(freeBytes / 1e6)} MB free, ${Math.ceil(neededBytes / 1e6)} needed). ${meanwhile(leader)} It continues by itself when there is room.`
 
 export const paused = (ms: number, leader: string | undefined): string =>
   `This process was stopped for ${Math.round(ms / 1000)} s. ${leader ? `Leases went on by the cluster's time; ${leader} leads.` : 'Nothing is lost, and no lease has ended early.'}`
@@ -42,6 +56,9 @@ export const otherCluster = ({ address, group }: Hello, own: string): string =>
 
 export const maybeAlive = (address: string): string =>
   `A server is running at ${address}, and does not say whether it is of this cluster. Nothing was changed. Stop it, or set its ALONCE_SECRET and ALONCE_TLS_… here too.`
+
+export const superseded = (address: string): string =>
+  `${address} runs a cluster that was restored from this one. Both would grant the same locks. To join it, start this member with an empty "data". If it was restored by mistake, stop it, and start this member again.`
 
 export const otherMembers = (given: string, recorded: string): string =>
   `This member was started with ${given}, and its cluster has ${recorded}. The cluster's list counts; alonce members changes it.`

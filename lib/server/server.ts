@@ -11,9 +11,10 @@ import type { Site } from './http/router.ts'
 import { Listener } from './listener.ts'
 import { Lookout } from './lookout.ts'
 import { type OpenFolder, openFolder } from './member.ts'
-import { folderError } from './mistakes.ts'
+import { folderError, type Lack } from './mistakes.ts'
 import type { ServerEvent, ServerSettings } from './options.ts'
 import { succeed } from './peers/succession.ts'
+import { refuseSuperseded } from './peers/survey.ts'
 import { Transport } from './peers/transport.ts'
 import { type Member, newState } from './service.ts'
 import type { ServerStatus, Surroundings } from './status.ts'
@@ -37,6 +38,7 @@ export async function startServer(settings: ServerSettings, report: Report, sign
 }
 
 const LOOK_EVERY_MS = 250
+const SURVEY_EVERY_MS = 1000
 const CERTIFICATES_EVERY_MS = 1000
 
 /** A member behind its port, from the start to the stop. The port is taken first: a second start must not make a folder. */
@@ -46,7 +48,7 @@ class Server implements Site, Surroundings {
   readonly transport: Transport
   readonly memory = new MemoryBudget(systemRuntime.timer)
   readonly certificates: Certificates | undefined
-  neededBytes: number | undefined
+  lack: Lack | undefined
   readonly #report: Report
   readonly #listener: Listener
   readonly #ended = Promise.withResolvers<AlonceError | undefined>()
@@ -86,8 +88,8 @@ class Server implements Site, Surroundings {
   async #open(address: string, signal: AbortSignal | undefined): Promise<Member> {
     const { machine, waiters } = newState(systemRuntime.timer)
     const observer: NodeObserver = {
-      full: (isFull, neededBytes) => {
-        this.neededBytes = isFull ? neededBytes : undefined
+      full: (_, neededBytes, shortage) => {
+        this.lack = shortage && { shortage, neededBytes }
       },
       callbackFailed: (error) => this.onError(error),
     }
@@ -110,6 +112,8 @@ class Server implements Site, Surroundings {
     this.#desk = desk
     this.transport.onEnded = (id) => void succeed(member.node, id, systemRuntime.timer)
     this.#timers.push(systemLoop.every(LOOK_EVERY_MS, look))
+    const survey = (): void => void refuseSuperseded(this.transport, member.node.group).catch((error) => this.#stop(error))
+    this.#timers.push(systemLoop.every(SURVEY_EVERY_MS, survey))
     look()
     return desk
   }

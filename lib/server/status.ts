@@ -4,14 +4,14 @@ import type { RaftNode } from '../raft/node/node.ts'
 import { systemClock } from '../runtime.ts'
 import { PROTOCOL } from '../stores/raft/protocol.ts'
 import type { Certificates } from './certificates.ts'
-import { diskFull, type MemberStatus, noLeader, recovering, silent } from './mistakes.ts'
+import { diskFull, diskHangs, type Lack, type MemberStatus, noLeader, recovering, silent } from './mistakes.ts'
 import type { Outgoing } from './peers/outgoing.ts'
 import type { Transport } from './peers/transport.ts'
 import type { Member } from './service.ts'
 
 /** `GET /v1/status` */
 export interface ServerStatus {
-  readonly status: 'ready' | 'no-leader' | 'disk-full' | 'recovering'
+  readonly status: 'ready' | 'no-leader' | 'disk-full' | 'disk-hangs' | 'recovering'
   /** Why it is not ready, or not whole, in a sentence. */
   readonly problem: string | undefined
   readonly clusterId: string
@@ -37,20 +37,22 @@ export interface Surroundings {
   readonly transport: Transport
   readonly certificates: Certificates | undefined
   readonly data: string
-  /** The room that the next write lacks; `undefined` while there is enough. */
-  readonly neededBytes: number | undefined
+  readonly lack: Lack | undefined
 }
 
+/** A client has given up by then. */
+const HANGS_MS = 3000
+
 export async function statusOf({ node, machine }: Member, surroundings: Surroundings): Promise<ServerStatus> {
-  const { data, neededBytes, transport, certificates } = surroundings
+  const { data, lack, transport, certificates } = surroundings
   const timeMs = await new Promise<number | undefined>((resolve) =>
     node.read((read) => resolve(read.outcome === 'ready' ? (read.time?.earliest ?? machine.timeMs) : undefined)),
   )
   const freeBytes = await freeBytesIn(data)
   const members = membersOf(node, transport)
   const state = (): Pick<ServerStatus, 'status' | 'problem'> => {
-    if (neededBytes !== undefined)
-      return { status: 'disk-full', problem: diskFull({ data, freeBytes, neededBytes }, otherLeader(node)) }
+    if (lack) return { status: 'disk-full', problem: diskFull({ data, freeBytes, ...lack }, otherLeader(node)) }
+    if (node.stalledMs > HANGS_MS) return { status: 'disk-hangs', problem: diskHangs(data, node.stalledMs, otherLeader(node)) }
     if (timeMs === undefined) return { status: 'no-leader', problem: noLeader(members) }
     if (timeMs < machine.grantsFromMs) return { status: 'recovering', problem: recovering(machine.grantsFromMs - timeMs) }
     return { status: 'ready', problem: silent(members) || undefined }

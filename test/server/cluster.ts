@@ -11,6 +11,7 @@ export interface Member {
   readonly address: string
   readonly data: string
   readonly flags: readonly string[]
+  readonly env?: NodeJS.ProcessEnv
   readonly running: Running
 }
 
@@ -23,13 +24,13 @@ export const pay = (store: Store, receipt: string, key = 'p1'): Promise<string> 
 export async function member({ name = '', data = newFolder(), flags = [], ...given }: Partial<Member>): Promise<Member> {
   const address = given.address ?? (await newAddress())
   const args = ['serve', '--name', name, '--listen', address, '--data', data, ...flags]
-  return { name, address, data, flags, running: await started(args, { ALONCE_ELECTION_TIMEOUT_MS: '600' }) }
+  return { name, address, data, flags, running: await started(args, { ALONCE_ELECTION_TIMEOUT_MS: '600', ...given.env }) }
 }
 
 export type Three = readonly [Member, Member, Member]
 
 /** The same line on each, but for name, port and folder. */
-export async function three(more: readonly string[] = [], folders: readonly { readonly data: string }[] = []) {
+export async function three(more: readonly string[] = [], folders: readonly Pick<Member, 'data' | 'env'>[] = []) {
   const addresses = [await newAddress(), await newAddress(), await newAddress()]
   const flags = ['--members', addresses.join(), ...more]
   const members = await Promise.all(

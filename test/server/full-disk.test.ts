@@ -5,14 +5,16 @@ import type { ServerEvent } from '../../lib/server/index.ts'
 import { embedded, newFolder } from './running.ts'
 
 /** Real files, whose writes fail on demand: only root can mount a disk that is small. */
-const fault = vi.hoisted(() => ({ code: undefined as string | undefined }))
+const fault = vi.hoisted(() => ({ code: undefined as string | undefined, until: Promise.resolve() }))
 
 vi.mock('../../lib/raft/log/disk.ts', async (original) => {
   const real = await original<typeof import('../../lib/raft/log/disk.ts')>()
   const failing = (file: DiskFile): DiskFile => ({
     ...file,
     writeDurably: (...write) =>
-      fault.code ? Promise.reject(Object.assign(new Error('planted'), fault)) : file.writeDurably(...write),
+      fault.code
+        ? Promise.reject(Object.assign(new Error('planted'), fault))
+        : fault.until.then(() => file.writeDurably(...write)),
   })
   const nodeDisk = async (folder: string): Promise<Disk> => {
     const disk = await real.nodeDisk(folder)
@@ -54,4 +56,26 @@ test('a disk that fails stops the server, which grants nothing and frees its fol
   await stop()
   fault.code = undefined
   expect(await (await embedded({ data })).store.read(lockKey('before'))).toMatchObject({ holder: { owner: 'a' } })
+})
+
+test('R9 too many open files are not called a full disk', async () => {
+  const events: ServerEvent[] = []
+  const { store } = await embedded({ onEvent: (event) => events.push(event) })
+  fault.code = 'EMFILE'
+  const waiting = store.execute(acquire('during'))
+  await expect.poll(() => events.find(({ event }) => event === 'disk-full')).toBeDefined()
+  fault.code = undefined
+  expect(await waiting).toMatchObject({ outcome: 'acquired' })
+  expect(events).toContainEqual({ event: 'disk-full', message: expect.stringMatching(/^Too many open files.*ulimit -n/) })
+})
+
+test('R11 a server whose disk hangs is not ready', async () => {
+  const { store, address } = await embedded()
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const ready = async (): Promise<number> => (await fetch(`http://${address}/health/ready`)).status
+  fault.until = promise
+  const waiting = store.execute(acquire('during'))
+  await expect.poll(ready).toBe(503).finally(resolve)
+  expect(await waiting).toMatchObject({ outcome: 'acquired' })
+  await expect.poll(ready).toBe(200)
 })

@@ -22,6 +22,8 @@ export interface Member extends Newcomer {
 export interface GroupRecord {
   /** Random, so that two foundings never make one cluster. */
   readonly clusterId: string
+  /** The cluster whose backup it began with. */
+  readonly restoredFrom?: string
   /** Where cluster time began. */
   readonly foundedAtMs: number
   /** The version of the transitions that is in force. It never decreases. */

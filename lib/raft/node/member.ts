@@ -18,7 +18,7 @@ export interface MemberOptions extends Omit<NodeOptions, 'id' | 'group' | 'start
   /** What the others are told. */
   readonly address: string
   /** Used if this start founds a cluster. Cluster time begins at `timeMs`. With `pieces` it founds one, or fails. */
-  readonly founding: FoundingState & { readonly timeMs: number }
+  readonly founding: FoundingState & { readonly timeMs: number; readonly restoredFrom?: string }
   /** Without it the member is alone. */
   readonly peers?: Peers | undefined
   /** What a first start is waiting for, whenever that changes. */
@@ -65,8 +65,9 @@ export async function openMember(options: MemberOptions): Promise<MemberNode> {
 /** A backup is restored by one member; the others join it. */
 async function findSeat(own: Hello, peers: Peers, options: MemberOptions): Promise<Seat> {
   const { founding, random, clock, onWaiting: waiting = () => undefined } = options
+  const origin = founding.restoredFrom ? { restoredFrom: founding.restoredFrom } : {}
   if (founding.pieces !== undefined || addressesOf(peers, undefined).length === 0)
-    return { id: FOUNDER, group: foundingRecord(randomId(random), [own], founding.timeMs) }
+    return { id: FOUNDER, group: { ...foundingRecord(randomId(random), [own], founding.timeMs), ...origin } }
   const began = clock.monotonic()
   const beginning = await firstStart(own, { peers, waiting, pause: () => pause(options) })
   if ('seat' in beginning) return beginning.seat

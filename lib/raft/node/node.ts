@@ -201,6 +201,11 @@ export class RaftNode {
     return this.#state.version
   }
 
+  /** For how long a write has been under way. */
+  get stalledMs(): number {
+    return this.#room.writer.stalledTicks * this.#settings.tickMs
+  }
+
   get failure(): unknown {
     return this.#failure
   }

@@ -6,6 +6,7 @@ import { FrameWriter } from '../../stores/raft/frames.ts'
 import { NO_BODY } from '../../stores/raft/protocol.ts'
 import { reasonOf, refusal } from './hello.ts'
 import { encodeMessage } from './message-codec.ts'
+import { Repeats } from './repeats.ts'
 
 export interface OutgoingPorts {
   /** Asks the member for an upgrade. */
@@ -28,6 +29,7 @@ export class Outgoing {
   readonly #ports: OutgoingPorts
   #connection: ClientRequest | Socket | undefined
   #writer: FrameWriter | undefined
+  #repeats = new Repeats()
   #silentPings = 0
   #held: PeerMessage | undefined
   #isHolding = false
@@ -43,6 +45,7 @@ export class Outgoing {
 
   /** Half of all messages would only tell the commit index. They wait a moment, since the next entries tell it too. */
   send(message: PeerMessage): void {
+    if (message.type === 'MsgApp' && this.#repeats.isNeedless(message)) return
     if (message.type === 'MsgApp') this.#held = message.entries.length === 0 ? message : undefined
     if (message !== this.#held) this.#write(message)
     else if (!this.#isHolding) this.#hold()
@@ -95,6 +98,7 @@ export class Outgoing {
   #use(socket: Socket): void {
     this.#connection = socket.setNoDelay()
     this.#writer = new FrameWriter(socket)
+    this.#repeats = new Repeats()
     this.reason = undefined
     socket.on('error', () => undefined)
     socket.on('data', () => {

@@ -6,7 +6,7 @@ import { addressesOf, type Hello } from '../../raft/group/peers.ts'
 import type { GroupRecord } from '../../raft/group/record.ts'
 import type { Disk } from '../../raft/log/disk.ts'
 import { endpointAt, get } from '../../stores/raft/endpoint.ts'
-import { otherCluster, twin } from '../mistakes.ts'
+import { otherCluster, superseded, twin } from '../mistakes.ts'
 import { HELLO_PATH } from './hello.ts'
 import type { Transport } from './transport.ts'
 
@@ -55,7 +55,20 @@ export async function refuseWrongFolder(
   const running = await survey(transport, seat.group, own.address)
   const original = running.find((other) => other.diskId === diskId)
   if (original) throw new AlonceError('STORE_UNAVAILABLE', twin(own.data, original))
+  for (const other of running) refuseSuccessor(other.address, other, clusterId)
   if (running.some(({ group }) => group?.clusterId === clusterId)) return
   const foreign = running.find(({ group, address }) => group && addressesOf(transport, undefined).includes(address))
   if (foreign) throw new AlonceError('STORE_SCHEMA', otherCluster(foreign, clusterId))
+}
+
+/** Members that were taken for lost may come back as a majority. @throws AlonceError if one that is silent has gone on without them */
+export async function refuseSuperseded(transport: Transport, { clusterId, members }: GroupRecord): Promise<void> {
+  const silent = members.filter(({ id }) => transport.outgoing.get(id)?.answers === false)
+  await Promise.all(
+    silent.map(async ({ address }) => refuseSuccessor(address, await transport.ask(address).catch(() => undefined), clusterId)),
+  )
+}
+
+function refuseSuccessor(address: string, hello: Hello | undefined, clusterId: string): void {
+  if (hello?.group?.restoredFrom === clusterId) throw new AlonceError('STORE_SCHEMA', superseded(address))
 }

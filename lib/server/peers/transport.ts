@@ -4,11 +4,10 @@ import type { MemberId } from '../../raft/core/entry.ts'
 import type { Hello, Listener, Peers } from '../../raft/group/peers.ts'
 import type { Network, PeerMessage } from '../../raft/node/ports.ts'
 import { type Endpoint, get } from '../../stores/raft/endpoint.ts'
-import { FrameReader, MAX_ANSWER_BYTES } from '../../stores/raft/frames.ts'
 import { Problem } from '../http/problem.ts'
 import type { ServerSettings } from '../options.ts'
 import { askHello, headersOf, PEER_PATH, PEER_PROTOCOL, peerHelloIn, TO_HEADER } from './hello.ts'
-import { decodeMessage } from './message-codec.ts'
+import { readMessages } from './incoming.ts'
 import { Outgoing } from './outgoing.ts'
 
 /** The members' network. Each keeps a connection to each other one, also as a follower: an election then waits for no handshake. */
@@ -77,19 +76,7 @@ export class Transport implements Peers, Network {
       throw new Problem('stale')
     // It is back, so the way to it is open too.
     for (const { id, diskId } of sender.group.members) if (diskId === sender.diskId) this.outgoing.get(id)?.open()
-    const reader = new FrameReader(MAX_ANSWER_BYTES)
-    socket.on('end', () => socket.destroy())
-    socket.on('data', (chunk: Buffer) => {
-      try {
-        const frames = reader.read(chunk)
-        if (!frames) throw new Error('A message is too large')
-        // A part of a large message is answered like a ping, which may wait behind it.
-        if (frames.length === 0 || frames.some(({ body }) => body.length === 0)) socket.write('.')
-        for (const { body } of frames) if (body.length > 0) this.#listener?.receive(decodeMessage(body), sender)
-      } catch {
-        socket.destroy()
-      }
-    })
+    readMessages(socket, (message) => this.#listener?.receive(message, sender))
   }
 
   close(): void {

@@ -4,7 +4,7 @@ import { backOffMs } from '../../runtime.ts'
 import { Call } from '../call.ts'
 import type { CallSettings } from '../call-options.ts'
 import type { ServerClock } from '../server-clock.ts'
-import type { Answer, Link, RequestKind, Unanswered } from './protocol.ts'
+import { type Answer, BYTES_PER_MS, type Link, MAX_RESULT_BYTES, type RequestKind, type Unanswered } from './protocol.ts'
 import { type Failure, failureError } from './refusals.ts'
 
 export interface Server extends CallSettings {
@@ -24,6 +24,7 @@ export class ServerCall extends Call {
   readonly #retryMs: number
   #failingSinceMs: number | undefined
   #failures = 0
+  #excusableBytes = MAX_RESULT_BYTES
 
   /** `retryMs`: for how long after its first failure it tries again. */
   constructor(server: Server, options: SendOptions, retryMs: number = Number.POSITIVE_INFINITY) {
@@ -66,19 +67,29 @@ export class ServerCall extends Call {
   /** A connection loses no single request. So while anything arrives, to wait is better than to send again. */
   #watch(silenceMs: number, onTimeout: (isSilent: boolean) => void): () => void {
     const { link } = this.#server
+    const heardAtFirst = link.heard
     let cancel: () => void
     const wait = (heard: number, isExcused: boolean): void => {
       const ms = Math.max(1, Math.min(silenceMs, this.remainingMs))
       const dueMs = this.at.monotonic + ms
+      const { downloadedBytes = 0 } = link
       cancel = this.runtime.timer.after(ms, () => {
         this.excuseDelay(dueMs)
+        this.#excuseDownload(downloadedBytes)
         if (!isExcused && this.at.monotonic - dueMs > HELD_UP_MS) wait(link.heard, true)
         else if (link.heard !== heard && this.remainingMs > 0) wait(link.heard, false)
-        else onTimeout(link.heard === heard)
+        // The rest of a call's time may be too short to tell a silence.
+        else onTimeout(link.heard === (ms < silenceMs ? heardAtFirst : heard))
       })
     }
     wait(link.heard, false)
     return () => cancel()
+  }
+
+  #excuseDownload(bytesBefore: number): void {
+    const bytes = Math.min(this.#excusableBytes, Math.max(0, (this.#server.link.downloadedBytes ?? 0) - bytesBefore))
+    this.#excusableBytes -= bytes
+    this.extend(bytes / BYTES_PER_MS)
   }
 
   /** Waits before another try. @throws AlonceError if none can help, or the time does not last until then */

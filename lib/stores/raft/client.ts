@@ -7,13 +7,20 @@ import type { Capabilities, Store, Waiting } from '../store.ts'
 import { type Server, ServerCall } from './call.ts'
 import { decodeRecord, decodeReply, encodeRequest } from './codec.ts'
 import { MAX_REQUEST_BYTES } from './frames.ts'
-import { jsonBody, type Listed, type ListRequest, MAX_RESULT_BYTES, MIN_LEASE_MS, NO_BODY, textOf } from './protocol.ts'
+import {
+  BYTES_PER_MS,
+  jsonBody,
+  type Listed,
+  type ListRequest,
+  MAX_RESULT_BYTES,
+  MIN_LEASE_MS,
+  NO_BODY,
+  textOf,
+} from './protocol.ts'
 import type { Failure } from './refusals.ts'
 
 /** A command says when it was first sent. After this long we no longer know the cluster's time well enough for that. */
 const MAX_CLOCK_AGE_MS = 60_000
-/** A large value gets the time that it needs at 8 Mbit/s. */
-const BYTES_PER_MS = 1000
 
 /** The store on a `Link`. It has no session: the rules know a command that comes again by its owner and its first sending (R6). */
 export class RaftClient implements Store {
@@ -79,7 +86,7 @@ export class RaftClient implements Store {
   }
 
   async close(): Promise<void> {
-    this.#server.link.reset(new Error('The store was closed'))
+    this.#server.link.close?.()
   }
 
   [Symbol.asyncDispose](): Promise<void> {

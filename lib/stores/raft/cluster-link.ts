@@ -35,6 +35,10 @@ export class ClusterLink implements Link {
     return this.#leader.heard
   }
 
+  get downloadedBytes(): number {
+    return this.#leader.downloadedBytes
+  }
+
   get hasOthers(): boolean {
     return this.#cluster.addresses.length > 1
   }
@@ -45,12 +49,18 @@ export class ClusterLink implements Link {
     if (!this.#isLooking && this.hasOthers) this.#look(link.heard, 0)
     return link.send(kind, body, (answer) => {
       if (answer.outcome !== 'done' && link === this.#leader) this.#search()
-      done(answer)
+      done(this.#cluster.weigh(link.name, answer))
     })
   }
 
   reset(cause: Error): void {
-    for (const link of this.#links.values()) link.reset(cause)
+    this.#leader.reset(cause)
+    this.#search()
+  }
+
+  close(): void {
+    // The leader's first: its failed requests begin a search.
+    for (const link of [this.#leader, ...this.#links.values()]) link.reset(new Error('The store was closed'))
   }
 
   #look(heard: number, silentLooks: number): void {
@@ -75,7 +85,8 @@ export class ClusterLink implements Link {
   #probe(link: SocketLink): void {
     const cancel = this.#timer.after(PROBE_MS, () => link.reset(new Error('The member is silent')), 'background')
     this.#probed.add(link)
-    link.send('read', NO_BODY, ({ outcome }) => {
+    link.send('read', NO_BODY, (answer) => {
+      const { outcome } = this.#cluster.weigh(link.name, answer)
       cancel()
       this.#probed.delete(link)
       const former = this.#leader

@@ -1,4 +1,5 @@
-import type { ServerHello } from './protocol.ts'
+import { isAlonceError } from '../../errors.ts'
+import type { Answer, ServerHello, Unanswered } from './protocol.ts'
 
 /** A server that must get no request. */
 export class Stranger extends Error {}
@@ -8,6 +9,7 @@ export class KnownCluster {
   /** Those that were given, and those that the cluster has told. */
   addresses: readonly string[]
   readonly #given: readonly string[]
+  readonly #refusing = new Set<string>()
   #known: ServerHello | undefined
 
   constructor(given: readonly string[]) {
@@ -26,6 +28,16 @@ export class KnownCluster {
     this.#known = hello
     this.addresses = [...new Set([...this.#given, ...(hello.members.length > 1 ? hello.members : [])])]
     return undefined
+  }
+
+  /** One member that refuses this client for good may be the one that is set up wrongly. So it takes two to end a call. */
+  weigh(server: string, answer: Answer | Unanswered): Answer | Unanswered {
+    if (answer.outcome !== 'unanswered' || !isAlonceError(answer.cause)) {
+      this.#refusing.delete(server)
+      return answer
+    }
+    const isFinal = this.#refusing.add(server).size > 1 || this.addresses.length === 1
+    return isFinal ? answer : { ...answer, cause: new Stranger(answer.cause.message) }
   }
 
   /** A client follows a cluster that was restored since, and never goes back. */

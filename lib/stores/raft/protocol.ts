@@ -13,6 +13,8 @@ export const CONNECT_PATH = '/v1/connect'
 export const HELLO_HEADER = 'alonce-hello'
 export const MIN_LEASE_MS = 100
 export const MAX_RESULT_BYTES: number = 6 * 1024 * 1024
+/** A large value gets the time that it needs at 8 Mbit/s. */
+export const BYTES_PER_MS = 1000
 
 /** In the answer to the upgrade, and again in a frame with the id 0 when the members change. */
 export interface ServerHello {
@@ -92,6 +94,8 @@ export interface Link {
   readonly name: string
   /** Rises with everything that arrives: a server that is slow is not silent. */
   readonly heard: number
+  /** Rises with each part of an answer that is not whole yet. */
+  readonly downloadedBytes?: number
   /** Whether another member may take over at any moment. */
   readonly hasOthers?: boolean
   /**
@@ -102,4 +106,6 @@ export interface Link {
   send(kind: RequestKind, body: Uint8Array, done: (answer: Answer | Unanswered) => void): () => boolean
   /** Ends the connection. The next request makes a new one. */
   reset(cause: Error): void
+  /** Also those to other members. */
+  close?(): void
 }

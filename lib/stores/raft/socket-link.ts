@@ -30,6 +30,7 @@ const IDS = 2 ** 30
 export class SocketLink implements Link {
   readonly name: string
   heard = 0
+  downloadedBytes = 0
   readonly #endpoint: Endpoint
   readonly #pending = new Map<number, Frame & { readonly done: Done }>()
   #connection: Connection | undefined
@@ -93,13 +94,15 @@ export class SocketLink implements Link {
     socket.on('close', () =>
       this.#fail(connection, Object.assign(new Error('The connection was closed'), { code: 'ECONNRESET' })),
     )
-    socket.on('data', (chunk: Buffer) => this.#receive(reader.read(chunk)))
-    this.#receive(reader.read(head))
+    socket.on('data', (chunk: Buffer) => this.#receive(reader, chunk))
+    this.#receive(reader, head)
     for (const request of this.#pending.values()) connection.open.writer.write(request)
   }
 
-  #receive(frames: readonly Frame[] | undefined): void {
+  #receive(reader: FrameReader, chunk: Buffer): void {
+    const frames = reader.read(chunk)
     this.heard++
+    if (frames?.length === 0) this.downloadedBytes += chunk.length
     if (!frames) this.reset(new Error('An answer is too large'))
     for (const { id, code, time, body } of frames ?? []) {
       if (id === 0) this.#greet(readable(() => JSON.parse(textOf(body))))

@@ -1,0 +1,121 @@
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import type { ClientRequest, IncomingMessage } from 'node:http'
+import { type AddressInfo, createServer } from 'node:net'
+import { PassThrough } from 'node:stream'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import type { PeerMessage } from '../../lib/raft/node/ports.ts'
+import { lockKey } from '../../lib/records/key.ts'
+import { systemClock, systemRuntime } from '../../lib/runtime.ts'
+import { raftStore } from '../../lib/server/index.ts'
+import type { ServerSettings } from '../../lib/server/options.ts'
+import { headersOf, TO_HEADER } from '../../lib/server/peers/hello.ts'
+import { Outgoing } from '../../lib/server/peers/outgoing.ts'
+import { Transport } from '../../lib/server/peers/transport.ts'
+import { groupOf } from '../raft/group/records.ts'
+import { pay } from './cluster.ts'
+import { embedded, patientStore, SECRET } from './running.ts'
+import { slowLine } from './slow-line.ts'
+
+const RECEIPT = randomBytes(600_000).toString('base64')
+
+/** A server, and a client whose time passes only while its line carries large values, at 10 Mbit/s. */
+async function farClient(onPiece: (count: number) => void = () => undefined) {
+  // The server must notice no pause of a busy machine.
+  const frozen = vi.spyOn(systemClock, 'monotonic').mockReturnValue(0)
+  onTestFinished(() => frozen.mockRestore())
+  const { store: near, address } = await embedded()
+  const timers = new Set<{ readonly atMs: number; readonly action: () => void }>()
+  let pieces = 0
+  const now = (): number => 8 * pieces
+  const after = (ms: number, action: () => void): (() => void) => {
+    const timer = { atMs: now() + ms, action }
+    timers.add(timer)
+    return () => timers.delete(timer)
+  }
+  const line = await slowLine(address, async () => {
+    await near.read(lockKey('a')).catch(() => undefined)
+    onPiece(++pieces)
+    for (const timer of timers) if (timer.atMs <= now() && timers.delete(timer)) timer.action()
+  })
+  const runtime = { ...systemRuntime, clock: { monotonic: now, wall: now }, timer: { after } }
+  return { near, far: (totalTimeoutMs: number) => raftStore({ servers: [line], requestTimeoutMs: 100, totalTimeoutMs, runtime }) }
+}
+
+test('a large result is replayed over a line that needs longer for it than totalTimeoutMs', async () => {
+  const { near, far } = await farClient()
+  await pay(near, RECEIPT)
+  expect((await pay(far(200), 'again')) === RECEIPT).toBe(true)
+})
+
+test('a request that waits behind a large one does not end their connection', async () => {
+  const onRequest = vi.fn()
+  const read = Promise.withResolvers()
+  const { far } = await farClient((count) => count === 1 && read.resolve(store.read(lockKey('a'), { onRequest })))
+  const store = far(200_000)
+  await Promise.all([pay(store, RECEIPT), read.promise])
+  expect(onRequest).toHaveBeenCalledOnce()
+})
+
+/** The address of a leader that is not alone. */
+async function leaderOfTwo(): Promise<string> {
+  const { address } = await embedded({ name: 'a', secret: SECRET })
+  await embedded({ name: 'b', secret: SECRET, join: [address] })
+  return address
+}
+
+test('a client gets past one member with another secret, and is denied by two', async () => {
+  const [odd, leader] = [await embedded({ secret: `${SECRET}-2` }), await leaderOfTwo()]
+  expect(await pay(patientStore(`${odd.address},${leader}`, SECRET), 'first')).toBe('first')
+  await expect(pay(patientStore(`${odd.address},${leader}`), 'again')).rejects.toMatchObject({ code: 'STORE_DENIED' })
+})
+
+test('a client whose calls end before it would ask the others does not stay with a dead machine', async () => {
+  const dead = createServer((socket) => socket.on('error', () => undefined).resume()).listen(0, '127.0.0.1')
+  onTestFinished(() => void dead.close())
+  await once(dead, 'listening')
+  const store = patientStore(`127.0.0.1:${(dead.address() as AddressInfo).port},${await leaderOfTwo()}`, SECRET)
+  await expect.poll(() => store.read(lockKey('a'), { timeoutMs: 120 }).catch(String), { interval: 100 }).toBeUndefined()
+})
+
+const append = (prevLogIndex: number, bytes: number) =>
+  ({
+    type: 'MsgApp',
+    from: 1,
+    to: 2,
+    term: 7,
+    prevLogIndex,
+    entries: [{ data: new Uint8Array(bytes) }],
+  }) as unknown as PeerMessage
+
+/** What a member writes to its connection, while no time passes. */
+function written(messages: readonly PeerMessage[]): Buffer {
+  using _clock = vi.spyOn(systemClock, 'monotonic').mockReturnValue(0)
+  const socket = Object.assign(new PassThrough(), { setNoDelay: () => socket })
+  const write = vi.spyOn(socket, 'write')
+  const outgoing = new Outgoing({ connect: () => socket as unknown as ClientRequest, ended: () => undefined })
+  socket.emit('upgrade', undefined, socket)
+  for (const message of messages) outgoing.send(message)
+  outgoing.close()
+  return Buffer.concat(write.mock.calls.map(([bytes]) => bytes))
+}
+
+test('a part of the leader’s large message counts as a heartbeat that confirms nothing; a ping does not', () => {
+  const hello = { name: 'a', address: 'a:1', diskId: 'd', listed: [], group: groupOf(3) }
+  const received: PeerMessage[] = []
+  const [transport, socket] = [new Transport({} as ServerSettings, vi.fn()), new PassThrough().pause()]
+  transport.listen({ hello: () => hello, answer: () => hello, addressOf: vi.fn(), receive: (message) => received.push(message) })
+  transport.accept({ headers: { ...headersOf(hello), [TO_HEADER]: 'd' } } as unknown as IncomingMessage, socket)
+  const large = written([append(2, 100_000)])
+  for (const chunk of [written([append(1, 1)]), written([]), large.subarray(0, 1000)]) socket.emit('data', chunk)
+  expect(received).toHaveLength(1)
+  socket.emit('data', large.subarray(1000, 2000))
+  expect(received[1]).toEqual({ type: 'MsgHeartbeat', from: 1, to: 2, term: 7, commit: 0, round: 0 })
+})
+
+test('large entries are not sent again while they may still be on their way', () => {
+  const [first, second] = [append(1, 100_000), append(2, 100_000)]
+  expect(written([first, first, first, second]).length).toBe(
+    written([first]).length + written([second]).length - written([]).length,
+  )
+})

@@ -1,0 +1,58 @@
+import { rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { leaderFirst, member, pay, statusOf, three } from './cluster.ts'
+import { alonce, killed, patientStore } from './running.ts'
+
+const preloading = (code: string) => ({ NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(code)}` })
+
+/** While its folder has a file `full`: only root can mount a disk that is small. */
+const SMALL_DISK = preloading(`
+  import { existsSync, promises } from 'node:fs'
+  const handle = await promises.open(process.execPath), all = Object.getPrototypeOf(handle), { write } = all
+  await handle.close()
+  all.write = async function (...given) {
+    if (!existsSync(process.argv[process.argv.indexOf('--data') + 1] + '/full')) return write.apply(this, given)
+    throw Object.assign(new Error('planted'), { code: 'ENOSPC' })
+  }`)
+
+const NEXT_RELEASE = preloading(`
+  import { registerHooks } from 'node:module'
+  registerHooks({ load(url, context, next) {
+    const loaded = next(url, context)
+    return url.startsWith('file:') ? { ...loaded, source: String(loaded.source).replace('versionTicks: 10', '$&, version: 2') } : loaded
+  } })`)
+
+test('R10 the leader’s disk is full: it says where writes go, and catches up by itself', async () => {
+  const { members, store } = await three([], Array(3).fill({ env: SMALL_DISK }))
+  const [full] = await leaderFirst(members)
+  writeFileSync(join(full.data, 'full'), '')
+  expect(await pay(store, 'first')).toBe('first')
+  await full.running.prints(/No room in .* needed\). Reads go on, writes go to [abc]. It continues by itself/)
+  rmSync(join(full.data, 'full'))
+  await full.running.prints(/There is room in .* again/)
+  await expect.poll(() => statusOf(full)).toMatchObject({ status: 'ready', records: 1 })
+})
+
+test('a release that is too old stops and says so; the newer one goes on with its folder', async () => {
+  const a = await member({ name: 'a', env: NEXT_RELEASE })
+  await pay(patientStore(a.address), 'first')
+  const b = await member({ name: 'b', flags: ['--join', a.address] })
+  expect(await b.running.ended()).toMatchObject({
+    status: 1,
+    err: expect.stringMatching(/version 2 .* up to version 1.* Upgrade this member to the release that the others run/),
+  })
+  await member({ ...b, env: NEXT_RELEASE })
+  await expect.poll(() => statusOf(b)).toMatchObject({ status: 'ready', records: 1, versions: { rules: 2 } })
+})
+
+test('R1 a majority that was taken for lost comes back after a recovery, and stops', async () => {
+  const [a, b, c] = (await three()).members
+  for (const { running } of [b, c]) running.signal('SIGSTOP')
+  await killed(a.running)
+  expect(await alonce(['recover', '--data', a.data, '--accept-loss'])).toMatchObject({ status: 0 })
+  await (await member(a)).running.prints(/grants nothing/)
+  for (const { running } of [b, c]) running.signal('SIGCONT')
+  for (const { running } of [b, c])
+    expect(await running.ended()).toMatchObject({ status: 1, err: expect.stringContaining('Both would grant the same locks') })
+})
