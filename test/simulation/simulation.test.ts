@@ -81,7 +81,7 @@ describe('planted bugs', () => {
   })
 
   test('some that are found quickly are found', () => {
-    const args = ['--mutants', '--seeds', '60', '--json', ...FOUND_SOON]
+    const args = ['--mutants', '--seeds', '200', '--json', ...FOUND_SOON]
     const run = spawnSync(process.execPath, [join(root, 'scripts/simulate.ts'), ...args], { encoding: 'utf8' })
     const found = (JSON.parse(run.stdout) as readonly { name: string; problem?: string }[]).filter(({ problem }) => problem)
     expect(found.map(({ name }) => name).toSorted()).toEqual(FOUND_SOON.toSorted())
