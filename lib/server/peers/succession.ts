@@ -5,6 +5,7 @@ import { sleep, type Timer } from '../../runtime.ts'
 /** Longer than a pre-vote takes in one data centre. */
 const TURN_MS = 15
 const TURNS = 8
+const TIE_LOOKS = 16
 const HAND_OVER_STEPS = 100
 
 /**
@@ -18,6 +19,19 @@ export async function succeed(node: RaftNode, ended: MemberId, timer: Timer): Pr
   for (let turn = 0; turn < TURNS && node.status().term === term; turn++) {
     node.forgetLeader({ stand: survivors[turn % survivors.length] === node.id })
     await sleep(timer, TURN_MS)
+  }
+  if (survivors[0] === node.id) await breakTie(node, term + 1, timer)
+}
+
+/** On busy machines the turns overlap, and the vote of `term` is split. Then one survivor alone stands once more. */
+async function breakTie(node: RaftNode, term: number, timer: Timer): Promise<void> {
+  let wasCandidate = false
+  for (let look = 0; look < TIE_LOOKS; look++) {
+    const now = node.status()
+    if (now.lead !== NONE || now.term > term) return
+    if (wasCandidate && now.role === 'candidate') return node.forgetLeader({ stand: true })
+    wasCandidate = now.role === 'candidate'
+    await sleep(timer, TURNS * TURN_MS)
   }
 }
 
