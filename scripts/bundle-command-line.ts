@@ -1,6 +1,6 @@
 import { chmodSync, copyFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { build } from 'esbuild'
+import { build, type Plugin } from 'esbuild'
 
 const ROOT = join(import.meta.dirname, '..')
 const ENTRY = 'lib/cli/alonce'
@@ -10,7 +10,7 @@ const ENTRY = 'lib/cli/alonce'
  * databases' clients are not included. The modules that import them are separate files, loaded when a store is opened, so that `alonce` can
  * report what is missing.
  */
-export async function bundleCommandLine(outdir: string): Promise<string> {
+export async function bundleCommandLine(outdir: string, plugins: Plugin[] = []): Promise<string> {
   await build({
     entryPoints: [join(ROOT, `${ENTRY}.ts`)],
     outdir,
@@ -23,6 +23,7 @@ export async function bundleCommandLine(outdir: string): Promise<string> {
     platform: 'node',
     target: 'node22',
     logLevel: 'error',
+    plugins,
   })
   const file = join(outdir, `${ENTRY}.js`)
   chmodSync(file, 0o755)
