@@ -71,6 +71,9 @@ const FOUND_SOON: readonly string[] = [
   'answers reads before it has committed in its term',
   'reports pending commands as not executed when it gives up on them',
   'reports a snapshot as installed before the state is restored',
+  'relies on a last write that only the kernel held',
+  'executes commands again after a snapshot that has their records',
+  'sets a clock back by a read that tells the last stamp',
 ]
 
 describe('planted bugs', () => {
