@@ -1,6 +1,7 @@
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Plugin } from 'esbuild'
+import { CLAIM_MS } from '../../lib/records/lock-rules.ts'
 import { type Mutant, mutate, pathOf, sourceOf } from '../../test/mutants/mutant.ts'
 import { bundleCommandLine } from '../bundle-command-line.ts'
 
@@ -27,7 +28,7 @@ const EDITS: readonly Edit[] = [
   ['raft/node/options.ts', 'version: FIRST_VERSION', `version: ${VERSION}`],
   ['raft/node/options.ts', '...ROOM_DEFAULTS,', '...ROOM_DEFAULTS, snapshotAfterBytes: 64 * 1024, keepBytes: 32 * 1024,'],
   ['raft/log/open.ts', 'segmentBytes = 4 * 1024 * 1024', 'segmentBytes = 64 * 1024'],
-  ['server/state/recovery.ts', 'MIN_WAIT_MS = 60_000', `MIN_WAIT_MS = ${LONGEST_LEASE_MS}`],
+  ['server/state/recovery.ts', 'MIN_WAIT_MS = 60_000', `MIN_WAIT_MS = ${Math.max(LONGEST_LEASE_MS, CLAIM_MS)}`],
 ]
 
 /** The edited sources by their paths. Throws if the text of an edit has moved. */

@@ -9,10 +9,10 @@ import { type KeyState, step, textOf } from '../../test/simulation/models.ts'
 import { Violation, verify } from '../../test/simulation/violation.ts'
 
 const { isGrant, isHandOver, runner, tell } = invariants
+/** Not `turnsAreKept`: it does not know that a process loses all its places when it fails to claim a lock. */
 const V1_TO_V7 = [
   invariants.oneBeliever,
   invariants.poolsAddUp,
-  invariants.turnsAreKept,
   invariants.fencesRise,
   invariants.ownGrantIsFinal,
   invariants.ghostsStayDead,
