@@ -1,4 +1,4 @@
-import { hasRun } from '../check.ts'
+import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { askHook } from '../events.ts'
 import { LeaseEndedError, type LeaseSignal } from '../lease/ended.ts'
@@ -16,6 +16,12 @@ import { completeInTransaction, completeWithin, type TransactionOutcome } from '
 
 /** Less than this fails for its size nowhere. */
 const LARGE_BYTES = 65_536
+/** Some stores can't renew a lease while they write the result. It must last for a line as slow as this. */
+const SLOW_BYTES_PER_MS = 100
+
+/** Node makes an `AbortError` of a signal's reason, and clients wrap that in errors of their own. */
+const comesOfLeaseEnd = (error: unknown, depth = 8): boolean =>
+  error instanceof LeaseEndedError || (depth > 0 && comesOfLeaseEnd((error as Error | undefined)?.cause, depth - 1))
 
 type Completion = Replies['once.complete']['outcome']
 
@@ -95,6 +101,7 @@ export class Attempt {
   async complete(value: unknown, policy: ResultPolicy = this.#policyFor(value)): Promise<unknown> {
     if (this.#ended) return value
     this.#ended = true
+    const { end } = this.claim.lease
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const transacted = await this.#afterTransaction()
@@ -112,7 +119,7 @@ export class Attempt {
       if (ending === 'unknown') return value
     }
     if (policy === 'retry') {
-      await this.#abandon()
+      if (!(end && this.#staysHeld())) await this.#abandon()
       return value
     }
     const result = policy === 'unstorable' ? 'RESULT_NOT_SERIALIZABLE' : await this.#encoded(value)
@@ -137,18 +144,21 @@ export class Attempt {
   async fail(error: unknown): Promise<void> {
     if (this.#ended) return
     this.#ended = true
-    const { call, lease } = this.claim
-    // A signal of ours has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for.
-    if (call.plan.hold && (lease.end || error instanceof LeaseEndedError)) {
-      lease.finish('finished')
-      return this.claim.report('abandon-failed', { reason: 'unknown' })
-    }
+    if ((this.claim.lease.end || readable(() => comesOfLeaseEnd(error))) && this.#staysHeld()) return
     const transacted = await this.#afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
     if (isOpen && this.#isFinal(error)) await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
+  }
+
+  /** A signal of ours has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
+  #staysHeld(): boolean {
+    if (!this.claim.call.plan.hold) return false
+    this.claim.lease.finish('finished')
+    this.claim.report('abandon-failed', { reason: 'unknown' })
+    return true
   }
 
   /** The error is final, whatever the policy. Never throws. */
@@ -203,6 +213,8 @@ export class Attempt {
   async #store(result: StoredResult, timing: Timing, code?: UnstorableCode): Promise<Completion | 'failed'> {
     const { call, lease, owner } = this.claim
     const { plan, key, traceparent } = call
+    const transferMs = (result.body as Uint8Array).byteLength / SLOW_BYTES_PER_MS
+    if (transferMs > plan.leaseMs) await lease.renew(transferMs).catch(() => undefined) // the completion finds out
     lease.pause()
     const command = { type: 'once.complete', key, owner, result: { ...result, traceparent }, retainMs: plan.retainMs } as const
     const delivery = new Delivery(this.claim, timing, (options) =>

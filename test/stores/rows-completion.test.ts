@@ -75,3 +75,18 @@ test('I40 a completion that meets another request’s transaction on its connect
   await world.advance(120_000)
   expect(await world.run(withIdempotency(options(store), () => 'charged again'))).toBe('charged')
 })
+
+test('I26 a short lease does not end while a large result is on its way', async () => {
+  await import('node:zlib')
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  const runtime = world.client()
+  const swap: Rows['swap'] = (key, version, next) =>
+    sleep(runtime.timer, next.body.length / 500).then(() => rows.swap(key, version, next))
+  const slow = rowStore({ name: 'rows', load: (key) => rows.load(key), swap }, { runtime })
+  const first = withIdempotency({ ...options(slow), leaseMs: 300 }, () => invoice)
+  const second = sleep(runtime.timer, 350).then(() =>
+    withIdempotency({ ...options(rowStore(rows, { runtime })), waitMs: 5000 }, () => 'charged again'),
+  )
+  expect(await world.run(Promise.all([first, second]))).not.toContain('charged again')
+})

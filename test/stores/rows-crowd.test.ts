@@ -57,3 +57,21 @@ test('L26 I34 a row that an open transaction has locked beyond its lease is no o
   const told = await world.run(Promise.all(calls.map((call) => call.catch(({ code }) => code))))
   expect(told).toEqual(['STORE_UNAVAILABLE', 'STORE_UNAVAILABLE'])
 })
+
+test('I55 nor is a line that is full of callers of such a row, for them or for other keys', async () => {
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  const runtime = world.client()
+  const load: Rows['load'] = (key) => sleep(runtime.timer, 50).then(() => rows.load(key))
+  const swap: Rows['swap'] = async (key, ...rest) => {
+    const seen = await load(key)
+    return key === 'lock/k' ? { ...seen, applied: false } : rows.swap(key, ...rest)
+  }
+  const store = rowStore({ name: 'rows', load, swap }, { runtime })
+  const options = { store, key: 'k', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  const ran = { holders: 0, charges: 0 }
+  const locks = Array.from({ length: 250 }, () => withLock(options, () => ++ran.holders))
+  const payments = [1, 2].map(() => withIdempotency({ ...options, operation: 'charge' }, () => ++ran.charges))
+  await world.run(Promise.allSettled([...locks, ...payments]))
+  expect(ran).toEqual({ holders: 0, charges: 1 })
+})

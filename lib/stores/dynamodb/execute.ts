@@ -1,4 +1,4 @@
-import { AlonceError, invariant } from '../../errors.ts'
+import { AlonceError, invariant, isAlonceError } from '../../errors.ts'
 import type { Command, Reply } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import type { Moment } from '../../records/time.ts'
@@ -40,6 +40,16 @@ export class CommandRun {
    * very version that was read, and a late copy of it begins nothing while there is a record.
    */
   async run(seen?: Seen): Promise<Reply> {
+    try {
+      return await this.#run(seen)
+    } catch (error) {
+      // DynamoDB answers, and the record's owner is at work: that is no outage.
+      const isLocked = isAlonceError(error) && (error.cause as Error | undefined)?.name === 'TransactionConflictException'
+      throw isLocked ? contended(this.#task.command.key, this.#task.call, error.cause) : error
+    }
+  }
+
+  async #run(seen: Seen | undefined): Promise<Reply> {
     const { command, rules, moment } = this.#task
     if (seen) return this.#applyByVersion(seen.record)
     if (command.type === 'once.begin') return this.#applyByVersion(undefined)
@@ -81,8 +91,9 @@ export class CommandRun {
 }
 
 /** Each time that we had read the record, others changed it before we could write. */
-export const contended = (key: RecordKey, call: Call): AlonceError =>
+export const contended = (key: RecordKey, call: Call, cause?: unknown): AlonceError =>
   new AlonceError('STORE_UNAVAILABLE', `The record "${key}" was changed by others too often. Try again later.`, {
     key,
+    cause,
     maybeApplied: call.resent,
   })

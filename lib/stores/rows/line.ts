@@ -12,16 +12,27 @@ export class Line {
   #free = MAX_AT_ONCE
   #served = 0
 
-  /** @throws AlonceError `STORE_UNAVAILABLE` when those in front are not served either, or the caller's own time is over */
-  async take<T>(call: RowsCall, work: () => Promise<T>): Promise<T> {
+  /**
+   * `stepAside`: the database answers, but the row is busy. Those behind need not wait for that.
+   *
+   * @throws AlonceError `STORE_UNAVAILABLE` when those in front are not served either, or the caller's own time is over
+   */
+  async take<T>(call: RowsCall, work: (stepAside: () => void) => Promise<T>): Promise<T> {
     if (this.#free > 0) this.#free--
     else await this.#wait(call)
-    try {
-      const result = await work()
+    let hasPlace = true
+    const stepAside = (): void => {
+      if (!hasPlace) return
+      hasPlace = false
       this.#served++
+      this.#passOn()
+    }
+    try {
+      const result = await work(stepAside)
+      stepAside()
       return result
     } finally {
-      this.#passOn()
+      if (hasPlace) this.#passOn()
     }
   }
 

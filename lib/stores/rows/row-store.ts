@@ -95,13 +95,13 @@ class RowStore implements Store {
 
   execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
     const call = new RowsCall(this.#connection, options)
-    const run = (): Promise<Reply> =>
-      this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call))
+    const run = (stepAside?: () => void): Promise<Reply> =>
+      this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call, stepAside))
     // What has begun goes first: its lease is running.
     return (OPENING.has(command.type) ? this.#line.take(call, run) : run()) as Promise<ReplyTo<C>>
   }
 
-  async #run(command: Command, call: RowsCall): Promise<Reply> {
+  async #run(command: Command, call: RowsCall, stepAside?: () => void): Promise<Reply> {
     const { key } = command
     let known = this.#recall(command, call)
     for (let failures = 0, refusals = 0; ; ) {
@@ -118,6 +118,7 @@ class RowStore implements Store {
           known = { record: this.#remember(key, recordOf(answer.row, key)), isFresh: true }
           // In a crowd one wins each round. Who pauses lets the others finish, and must look again: what it knows is old by then.
           if (++refusals <= 2) continue
+          stepAside?.()
           await call.giveWay(key, backOffMs(this.runtime.random, refusals - 2, CROWD_MS))
         } else if (known.isFresh) return extendedForGood(record, command) ?? reply
         known = undefined

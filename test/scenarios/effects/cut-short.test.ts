@@ -1,4 +1,6 @@
-import { type Operation, withIdempotency, withLock } from 'alonce'
+import { once } from 'node:events'
+import { currentOperation, type Operation, withIdempotency, withLock } from 'alonce'
+import { fetchIdempotency } from 'alonce/http'
 import { describe, expect, test } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
@@ -41,6 +43,36 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(a.client.pendingTimers).toBe(0)
     const second = withIdempotency(options, () => 'charged again')
     expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I45 and so it does where Node has made an AbortError of the lock’s reason', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const lock = { store: options.store, key: 'account', timeoutMs: 500 }
+    const charge = () => withLock(lock, ({ signal }) => once(new EventTarget(), 'response', { signal }))
+    await s.world.run(outcome(withIdempotency(options, charge)))
+    const second = withIdempotency(options, () => 'charged again')
+    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I45 stays held though its handler makes a 500 of the error', async () => {
+    const s = await stage(backend)
+    const { key, ...options } = base(s.actor())
+    const charge = () => untilAborted(currentOperation()).catch(() => new Response(null, { status: 500 }))
+    const pay = fetchIdempotency(charge, { ...options, onCrash: 'hold', timeoutMs: 500 })
+    const post = () => s.world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': key } })))
+    expect((await post()).status).toBe(500)
+    await s.world.advance(LEASE + GRACE)
+    expect((await post()).status).toBe(409)
+  })
+
+  test('I52 is reconciled though it returns its failure', async () => {
+    const s = await stage(backend)
+    const onCrash = { reconcile: () => ({ result: 'charged' }) }
+    const options = { ...base(s.actor()), timeoutMs: 500, onCrash, storeWhen: (result: string) => result !== 'failed' }
+    expect(await s.world.run(withIdempotency(options, (one) => untilAborted(one).catch(() => 'failed')))).toBe('failed')
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(withIdempotency(options, () => 'charged again'))).toBe('charged')
   })
 
   test('I7 by a pause takes no further step, though none of its timers has fired yet', async () => {

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { CreateTableCommand, DynamoDBClient, UpdateItemCommand } from '@aws-sdk/client-dynamodb'
 import { describe, expect, test } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
-import { acquireLock, withIdempotency } from '../../../lib/index.ts'
+import { acquireLock, withIdempotency, withLock } from '../../../lib/index.ts'
 import { lockKey } from '../../../lib/records/key.ts'
 import { createTable, dynamodbStore } from '../../../lib/stores/dynamodb/store.ts'
 import type { Store } from '../../../lib/stores/store.ts'
@@ -143,6 +143,15 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       expect(wire.sent).toEqual(['lock.release', 'lock.release', 'lock.release', 'read'])
     },
   )
+
+  test('L26 a record that its holder’s transactions keep locked is no outage: nobody runs beside them', async () => {
+    const { world, server, store } = await stage()
+    server.answer = () => ({ status: 400, body: body('TransactionConflictException', 'Transaction is ongoing for the item') })
+    const options = { store, key: 'a', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+    const calls = [withLock(options, () => 'ran'), withIdempotency({ ...options, operation: 'charge' }, () => 'ran')]
+    const told = await world.run(Promise.all(calls.map((call) => call.catch(({ code }) => code))))
+    expect(told).toEqual(['STORE_UNAVAILABLE', 'STORE_UNAVAILABLE'])
+  })
 
   test('V6 an internal error may hide that it was applied: a refusal after it is no loss', async () => {
     const { world, server, store } = await stage()
