@@ -1,5 +1,5 @@
 import { onceKey } from '../idempotency/key.ts'
-import { type KeyPart, lockKey, lockName } from '../records/key.ts'
+import { escapePart, type KeyPart, lockKey, lockName } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
 import { UsageError } from './host.ts'
 
@@ -80,5 +80,5 @@ function decoded(text: string): string {
 const normalized = (name: string): string =>
   name
     .split('/')
-    .map((text) => (text.startsWith('=') ? `=${encodeURIComponent(decoded(text.slice(1)))}` : encodeURIComponent(decoded(text))))
+    .map((text) => (text.startsWith('=') ? `=${escapePart(decoded(text.slice(1)))}` : escapePart(decoded(text))))
     .join('/')

@@ -108,6 +108,8 @@ class FileRows implements SqliteRows {
       if (seen.row?.version !== version || seen.now.latest > next.untilMs) return { ...seen, applied: false }
       put.run(key, next.version, next.body, next.purgeAtMs ?? null)
       return { row: next, now: seen.now, applied: true }
+    }).catch((error: AlonceError) => {
+      throw isBusy(error.cause) ? locked(key, error) : error
     })
   }
 
@@ -230,5 +232,12 @@ function failure(cause: unknown, maybeApplied: boolean): AlonceError {
   const code = name === 'ERR_INVALID_STATE' ? 'STORE_NOT_FOUND' : isOtherTable ? 'STORE_SCHEMA' : CODES[errcode & 0xff]
   return code ? new AlonceError(code, `SQLite: ${message}.`, { cause }) : unanswered('sqlite', cause, maybeApplied)
 }
+
+const SQLITE_BUSY = 5
+const isBusy = (cause: unknown): boolean => (((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff) === SQLITE_BUSY
+
+/** The key says that this is no outage. */
+const locked = (key: string, { cause, maybeApplied }: AlonceError): AlonceError =>
+  new AlonceError('STORE_UNAVAILABLE', 'A transaction has locked the file. Try again later.', { key, cause, maybeApplied })
 
 const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

@@ -6,6 +6,7 @@ import { afterAll, describe, expect, test } from 'vitest'
 import { AlonceError, withIdempotency } from '../../lib/index.ts'
 import { type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
 import { EVER } from '../support/memory-rows.ts'
+import { World } from '../support/world.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'alonce-sqlite-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
@@ -20,6 +21,20 @@ test('an operation that is done is done after a restart, too', async () => {
     return charged
   }
   expect(await charge()).toBe(await charge())
+})
+
+test('I33 a file that another’s transaction has locked is no outage: a duplicate does not run unprotected', async () => {
+  const world = new World()
+  const path = join(folder, 'locked.db')
+  const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
+  const options = { store: sqliteStore({ database, runtime: world.client() }), operation: 'charge', key: 'p1' }
+  await world.run(withIdempotency(options, () => 'charged'))
+  database.exec('PRAGMA busy_timeout = 0')
+  other.exec('BEGIN IMMEDIATE')
+  const again = withIdempotency({ ...options, onStoreUnavailable: 'run-unprotected' }, () => 'charged again')
+  await expect(world.run(again)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  other.close()
+  database.close()
 })
 
 describe('rows', () => {

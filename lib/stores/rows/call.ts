@@ -113,6 +113,7 @@ export class RowsCall {
   /** Waits before another try. @throws AlonceError `STORE_UNAVAILABLE` if the time does not last until then, or this was the last */
   async retryAfter(ms: number, cause?: unknown, isLast = false): Promise<void> {
     this.#cause = cause ?? this.#cause
+    if (isAlonceError(cause)) this.#contendedKey ??= cause.key
     this.#call.readClock()
     if (!isLast && ms < this.#call.remainingMs) return this.#call.wait(ms)
     const { name } = this.#connection.rows
