@@ -111,7 +111,7 @@ const MEASURES: { readonly [part in Part]: (run: Run) => Promise<Partial<Results
     return measureDatabases(quick ? { rounds: 3, calls: 40 } : { rounds: 30, calls: 400 })
   },
   cluster: async ({ quick, progress }) => {
-    progress.step(0, 1, 'locks beside Redis, then snapshots and restarts')
+    progress.step(0, 1, 'locks beside etcd and Redis, then snapshots and restarts')
     const plan = quick ? { records: 100_000, rounds: 1, roundMs: 200 } : { records: 1_000_000, rounds: 3, roundMs: 600 }
     return { cluster: await measureCluster(plan) }
   },

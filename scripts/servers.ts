@@ -20,13 +20,14 @@ export interface Server {
   stop(): Promise<void>
 }
 
-export type ServerName = 'postgres' | 'pgbouncer' | 'redis' | 'mariadb'
+export type ServerName = 'postgres' | 'pgbouncer' | 'redis' | 'mariadb' | 'etcd'
 
 const PACKAGES: { readonly [name in ServerName]: string } = {
   postgres: 'postgresql',
   pgbouncer: 'pgbouncer',
   redis: 'redis-server',
   mariadb: 'mariadb-server',
+  etcd: 'etcd-server',
 }
 
 /** What to say where a server is not installed. `undefined`: it is. */
@@ -39,7 +40,7 @@ const MAX_START_MS = 60_000
 
 function programOf(name: ServerName): string | undefined {
   if (name === 'postgres') return postgresFolder() && join(postgresFolder() ?? '', 'postgres')
-  const program = { pgbouncer: 'pgbouncer', redis: 'redis-server', mariadb: 'mariadbd' }[name]
+  const program = { pgbouncer: 'pgbouncer', redis: 'redis-server', mariadb: 'mariadbd', etcd: 'etcd' }[name]
   const folders = ['/usr/sbin', '/usr/bin', '/usr/local/bin', '/opt/homebrew/bin', ...(process.env['PATH'] ?? '').split(':')]
   return folders.map((folder) => join(folder, program)).find((path) => existsSync(path))
 }
@@ -136,6 +137,22 @@ export async function startMariaDB(): Promise<Server> {
   const network = [`--port=${port}`, '--bind-address=127.0.0.1', `--socket=${join(data, 'socket')}`]
   const args = [...options, ...network, '--skip-log-bin', '--innodb-flush-log-at-trx-commit=0']
   return run({ program: programOf('mariadb') ?? '', args, user, data, port, url: `mysql://root@127.0.0.1:${port}/mysql` })
+}
+
+/** Three members. Resolves when they listen: they may have no leader yet. */
+export async function startEtcd(): Promise<Server[]> {
+  const members = await Promise.all(
+    ['a', 'b', 'c'].map(async (name) => ({ name, port: await freePort(), peer: `http://127.0.0.1:${await freePort()}` })),
+  )
+  const cluster = members.map(({ name, peer }) => `${name}=${peer}`).join()
+  return Promise.all(
+    members.map(({ name, port, peer }) => {
+      const url = `http://127.0.0.1:${port}`
+      const peers = ['--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer, '--initial-cluster', cluster]
+      const args = ['--name', name, '--listen-client-urls', url, '--advertise-client-urls', url, ...peers]
+      return run({ program: programOf('etcd') ?? '', args, user: undefined, data: folder('etcd', undefined), port, url })
+    }),
+  )
 }
 
 function folder(name: string, user: User | undefined): string {

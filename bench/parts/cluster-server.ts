@@ -25,8 +25,8 @@ export interface Served {
 }
 
 /** `alonce serve` as npm delivers it. Resolves when it has granted a lock, and taken it back. */
-export async function serve(data: string): Promise<Served> {
-  const child = fork(PROGRAM, ['serve', '--data', data, '--listen', '127.0.0.1:0'], {
+export async function serve(data: string, options = ['--listen', '127.0.0.1:0']): Promise<Served> {
+  const child = fork(PROGRAM, ['serve', '--data', data, ...options], {
     execArgv: ['--import', `data:text/javascript,${encodeURIComponent(PROBE)}`],
     silent: true,
   })
@@ -38,14 +38,14 @@ export async function serve(data: string): Promise<Served> {
     for (const stream of [child.stdout, child.stderr]) {
       stream?.on('data', (text) => {
         said += text
-        const found = /127\.0\.0\.1:\d+/.exec(said)
+        const found = /(?<=serves on )127\.0\.0\.1:\d+/.exec(said)
         if (found) resolve(found[0])
       })
     }
   })
   const store = raftStore({ servers: [address] })
   const cycle = cycleOn(store)
-  await cycle('first')
+  await cycle(address)
   return {
     cycle,
     async read(wish) {
