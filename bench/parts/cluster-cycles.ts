@@ -32,7 +32,7 @@ export async function measureCycles(
   counts: readonly number[],
   { rounds, roundMs }: ClusterPlan,
 ): Promise<CycleFigure[]> {
-  for (const contender of all) await sample(contender, Math.max(...counts), 3 * roundMs)
+  for (const contender of all) await warmUp(contender, roundMs)
   const cases = counts.flatMap((clients) => all.map((contender) => ({ contender, clients, samples: [] as Sample[] })))
   for (let round = 0; round < rounds; round++) {
     for (const { contender, clients, samples } of cases) samples.push(await sample(contender, clients, roundMs))
@@ -41,6 +41,15 @@ export async function measureCycles(
     const of = (name: keyof Sample) => spreadOf(samples.map((one) => one[name]))
     return { product, clients, perSecond: of('perSecond'), serverMicros: of('serverMicros'), clientMicros: of('clientMicros') }
   })
+}
+
+/** Until then much of the processor time is the compiler's. */
+const WARM_CYCLES = 30_000
+
+async function warmUp(contender: Contender, roundMs: number): Promise<void> {
+  for (let round = 0, cycles = 0; round < 8 && cycles < WARM_CYCLES; round++) {
+    cycles += ((await sample(contender, 64, roundMs)).perSecond * roundMs) / 1000
+  }
 }
 
 async function sample({ cycle, serverCpuMs }: Contender, clients: number, ms: number): Promise<Sample> {
