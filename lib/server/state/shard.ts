@@ -32,6 +32,27 @@ export class Shard {
     this.#put(hash, address)
   }
 
+  /** To fill a new shard, which is of no use until `arrange`. Each `add` to one of many shards would wait for a miss of the cache. */
+  append(hash: number, address: number): void {
+    if (this.#size + 1 > MAX_LOAD * this.#capacity) {
+      const appended = bytesOf(this.#slots)
+      this.#capacity = slotsFor(this.#size)
+      this.#slots = new DataView(new ArrayBuffer(this.#capacity * SLOT_BYTES))
+      bytesOf(this.#slots).set(appended)
+    }
+    this.#set(this.#size++, hash, address)
+  }
+
+  /** All by way of one buffer: the process would keep the memory of a copy of each. */
+  static arrange(shards: readonly Shard[]): void {
+    const copy = new DataView(new ArrayBuffer(Math.max(0, ...shards.map((shard) => shard.#slots.byteLength))))
+    for (const shard of shards) {
+      bytesOf(copy).set(bytesOf(shard.#slots))
+      bytesOf(shard.#slots).fill(0)
+      for (let slot = 0; slot < shard.#size; slot++) shard.#put(hashIn(copy, slot), addressIn(copy, slot))
+    }
+  }
+
   move(hash: number, from: number, to: number): void {
     this.#set(this.#slotOf(hash, from), hash, to)
   }
@@ -92,6 +113,7 @@ export class Shard {
   }
 }
 
+const bytesOf = (slots: DataView): Uint8Array => new Uint8Array(slots.buffer)
 const hashIn = (slots: DataView, slot: number): number => slots.getUint32(slot * SLOT_BYTES, true)
 const addressIn = (slots: DataView, slot: number): number => slots.getFloat64(slot * SLOT_BYTES + 4, true)
 const slotsFor = (size: number): number => MIN_SLOTS + Math.floor(size / FRESH_LOAD)

@@ -35,6 +35,7 @@ export async function stateOf(pieces: AsyncIterable<Uint8Array> | Iterable<Uint8
   if (!state) return emptyState(hash)
   const { size, table } = state
   invariant(table.size === size, () => `a snapshot of ${size} records has ${table.size}`)
+  table.loaded()
   return state
 }
 

@@ -114,9 +114,16 @@ export class Table {
     this.#partial = filled < segment.buffer.length ? { segment, filled } : undefined
     if (this.#partial) return
     for (let at = 0; at < filled; at = segment.used) {
-      this.#add(this.#hashAt(segment, at), segment.admit())
+      const hash = this.#hashAt(segment, at)
+      this.#shard(hash).append(hash, segment.admit())
+      this.size++
       invariant(segment.used > at + KEY && segment.used <= filled, damaged)
     }
+  }
+
+  /** After the last piece, and before any other use. */
+  loaded(): void {
+    Shard.arrange(this.#shards.filter((shard) => shard !== undefined))
   }
 
   /** Returns the work that it was, in entries removed. Passing one by is far less. */

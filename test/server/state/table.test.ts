@@ -50,7 +50,9 @@ test.each([
       expect(piece.length).toBeLessThanOrEqual(65_536)
       second.load(piece)
     }
+    second.loaded()
     expect(second.size).toBe(size)
+    expect(live.filter(([key = '', text]) => textOf(second.get(second.find(key), timeMs)) !== text)).toEqual([])
     expect(
       [...pagesOf(second, '', timeMs)]
         .flat()
