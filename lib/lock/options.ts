@@ -148,7 +148,7 @@ export function lockSettings<A extends readonly unknown[]>(
   options: LockOptions<A> & InvocationOptions,
   entrance: ApiFunction,
 ): LockSettings<A> {
-  refuseUnknown(options, entrance, ACCEPTED[entrance].flat())
+  refuseUnknown(options, entrance, ([] as string[]).concat(...ACCEPTED[entrance]))
   const { onHeld, onStoreUnavailable, context } = options
   const store = storeOption(options.store)
   checkKeys(options)

@@ -28,8 +28,12 @@ export function lockRequests<A extends readonly unknown[]>(
   if (isPromise(key)) key.then(undefined, () => undefined)
   const limit = TimeLimit.ofInvocation(context, readClock(settings.store.runtime.clock))
   const requestId = typeof context?.awsRequestId === 'string' ? context.awsRequestId.slice(0, MAX_REQUEST_ID) : undefined
-  const { several, label = requestId, onHeld: _, onStoreUnavailable: __, ...rest } = settings
-  const requestFor = (part: KeyPart): LockRequest => ({ ...rest, name: lockName(part), key: lockKey(part), limit, label })
+  const { several, label = requestId, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent } = settings
+  // Field by field: V8 is slow to leave fields out of a copy, and to add some.
+  const requestFor = (part: KeyPart): LockRequest => {
+    const [name, key] = [lockName(part), lockKey(part)]
+    return { name, key, limit, label, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent }
+  }
   if (!several) return [requestFor(key)]
   if (!Array.isArray(key)) throw new AlonceError('KEY_INVALID', 'What "keys" returns must be an array of keys.')
   const byName = new Map(key.map(requestFor).map((request) => [request.name, request]))

@@ -50,6 +50,7 @@ class Contender {
   readonly #reader: RecordReader
   readonly #stopped = new AbortController()
   readonly #over = Promise.withResolvers<void>()
+  #isStopped = false // to ask the signal would make one, which only a waiter needs
   #owner: string
   /** An acquire of this owner may still be on its way: it had no answer, or was sent more than once. */
   #isPending = false
@@ -79,7 +80,7 @@ class Contender {
     track(store, this)
     try {
       const outcome = await this.#try()
-      if (signal?.aborted || (outcome.lock && this.#stopped.signal.aborted)) {
+      if (signal?.aborted || (outcome.lock && this.#isStopped)) {
         if (outcome.lock) await outcome.lock[Symbol.asyncDispose]()
         signal?.throwIfAborted()
         throw new AlonceError('LEASE_ENDED', `The lock "${name}" was granted after releaseAll() was called, and given back.`, {
@@ -100,6 +101,7 @@ class Contender {
 
   /** For `releaseAll`: a process that shuts down must not be given a lock. Ends the wait, and gives back what is on its way. */
   release(): Promise<void> {
+    this.#isStopped = true
     this.#stopped.abort()
     return this.#over.promise
   }
@@ -157,7 +159,7 @@ class Contender {
 
   /** An environment that thaws after its invocation's end must not take a lock. */
   #isOver(): boolean {
-    if (this.#stopped.signal.aborted || this.#request.signal?.aborted) return true
+    if (this.#isStopped || this.#request.signal?.aborted) return true
     return this.#request.limit.leftMs(this.#now()) <= LAST_MOMENTS_MS
   }
 
@@ -253,7 +255,7 @@ class Contender {
       if (reply.outcome === 'held' || reply.outcome === 'queued') return { held: reply }
       if (reply.outcome === 'acquired') {
         const where = this.#request.share ? 'shared' : this.#place?.taken ? 'queue' : undefined
-        return this.#grant({ ...reply, hint: where, reason: reply.tookOver ? 'took-over' : undefined }, leaseMs, timing)
+        return this.#grant({ hint: where, reason: reply.tookOver ? 'took-over' : undefined, ...reply }, leaseMs, timing)
       }
       this.#changeOwner()
     }
@@ -274,12 +276,13 @@ class Contender {
     return limit.leaseMs(leaseMs, store.capabilities.minLeaseMs, startedAt)
   }
 
-  #options({ startedAt, options }: Timing): SendOptions {
+  #options({ startedAt, options }: Timing, onCopy?: () => void): SendOptions {
     const onRequest = (): void => {
       this.#onRequest()
       options.onRequest()
     }
-    return { sentAt: startedAt, timeoutMs: this.#request.limit.requestMs(startedAt), onAnswer: options.onAnswer, onRequest }
+    const timeoutMs = this.#request.limit.requestMs(startedAt)
+    return { sentAt: startedAt, timeoutMs, onAnswer: options.onAnswer, onRequest, onCopy }
   }
 
   async #send(leaseMs: number, timing: Timing, hint: LockAcquire['hint']): Promise<Replies['lock.acquire']> {
@@ -290,7 +293,7 @@ class Contender {
       const onCopy = (): void => {
         this.#isPending = true
       }
-      return await store.execute(command, { ...this.#options(timing), onCopy })
+      return await store.execute(command, this.#options(timing, onCopy))
     } catch (error) {
       if (!isAlonceError(error) || error.maybeApplied) {
         this.#isPending = true

@@ -43,7 +43,8 @@ export function lockName(key: KeyPart): string {
   const parts = isList(key) ? key : [key]
   canonicalKey(parts) // for its checks
   const name = parts.map((part) => (typeof part === 'string' ? escapePart(part) : `=${escapePart(readable(part))}`)).join('/')
-  const { length } = new TextEncoder().encode(name)
+  // No UTF-16 unit takes more than three bytes.
+  const { length } = 3 * name.length > MAX_NAME_BYTES ? new TextEncoder().encode(name) : name
   if (length > MAX_NAME_BYTES) {
     throw new AlonceError(
       'KEY_INVALID',
