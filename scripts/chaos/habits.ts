@@ -1,4 +1,4 @@
-import { acquireLock, type RecordKey, type Store, withIdempotency } from '../../lib/index.ts'
+import { type AlonceEvent, acquireLock, type RecordKey, type Store, withIdempotency } from '../../lib/index.ts'
 import type { SeededRandom } from '../../test/simulation/random.ts'
 import type { Beliefs } from './beliefs.ts'
 import { LONGEST_LEASE_MS } from './build.ts'
@@ -75,15 +75,18 @@ export const lock: Habit = async ({ run, store, random, beliefs }) => {
 export const pay: Habit = async ({ run, store, random, beliefs, history }, owner) => {
   const { restores } = history
   const key = random.happens(0.7) ? beliefs.payments : random.below(beliefs.payments)
+  const events = new Set<string>()
   const options = {
     store,
     operation: 'pay',
     key: `order-${key}`,
     leaseMs: LONGEST_LEASE_MS,
     retainMs: 86_400_000,
-    onEvent: ignore,
+    onEvent: ({ event }: AlonceEvent) => void events.add(event),
   }
   const receipt = await withIdempotency(options, () => run.pause(random.below(30)).then(() => owner))
+  // The caller has been warned that its result may not be stored.
+  if (events.has('completion-failed')) return
   // A restore forgets payments. `History` knows which.
   if (restores === history.restores) beliefs.paid(`${key} after ${restores} restores`, receipt)
 }
