@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { crc32 } from 'node:zlib'
 import { describe, expect, test } from 'vitest'
-import { acquireLock, tryAcquireLock } from '../../lib/index.ts'
+import { acquireLock, tryAcquireLock, withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
 import { pay } from './cluster.ts'
@@ -114,6 +114,9 @@ test('backup and restore: results are replayed, nothing is granted at first, and
   const restored = await serving({ data })
   expect(await pay(restored.store, 'second')).toBe('first')
   await expect(pay(restored.store, 'new', 'p2')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false })
+  const anyway = { store: restored.store, key: 'p2', onStoreUnavailable: 'run-unprotected' } as const
+  await expect(withLock(anyway, async () => 'ran')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  await expect(withIdempotency({ ...anyway, operation: 'charge' }, async () => 'ran')).rejects.toThrow('was restored')
   const { status, out } = await alonce(['status', '--store', restored.url, '--json'])
   expect(status).toBe(1)
   expect(JSON.parse(out)).toMatchObject({ status: 'recovering', appliedIndex: expect.toSatisfy((index) => index > 2 ** 32) })

@@ -47,7 +47,7 @@ export class RaftClient implements Store {
     if (this.#server.clock.ageMs(call.at) > MAX_CLOCK_AGE_MS) await call.query('read', NO_BODY)
     // What was sent before the time was known may be older than any tombstone.
     let doubtedSinceMs = options.firstSentAtMs === Number.POSITIVE_INFINITY ? 0 : options.firstSentAtMs
-    for (;;) {
+    for (let key: Failure['key']; ; ) {
       const { latest } = this.now(call.at)
       const firstSentAtMs = doubtedSinceMs ?? latest
       const deadlineMs = Math.ceil(latest + Math.max(0, call.remainingMs))
@@ -62,7 +62,9 @@ export class RaftClient implements Store {
         // The cluster's time stands still while its server does. So the copy may seem to be younger than its own release.
         options.onCopy?.()
       }
-      await call.pauseAfter(reply ? { outcome: reply.refused, retryAfterMs: reply.retryAfterMs } : (answer as Failure))
+      const failure = reply ? { outcome: reply.refused, retryAfterMs: reply.retryAfterMs } : (answer as Failure)
+      if ((reply && reply.refused !== 'expired') || answer.outcome === 'disk-full') key = command.key
+      await call.pauseAfter({ ...failure, key })
     }
   }
 

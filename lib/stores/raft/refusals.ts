@@ -7,6 +7,8 @@ import type { Outcome, Unanswered } from './protocol.ts'
 export interface Failure {
   readonly outcome: Unanswered['outcome'] | Exclude<Outcome, 'done'> | Refused['refused']
   readonly cause?: unknown
+  /** Of a command that a working server has refused. That is no outage, so nothing runs unprotected. */
+  readonly key?: string | undefined
   readonly retryAfterMs?: number | undefined
 }
 
@@ -24,12 +26,14 @@ const FAILURES: { readonly [outcome in Failure['outcome']]: readonly [ErrorCode,
   unreadable: ['RECORD_UNREADABLE', 'can’t read the request or its record', 'Use one release of Alonce for client and server.'],
 }
 
-export function failureError(server: string, { outcome, cause, retryAfterMs }: Failure, maybeApplied: boolean): AlonceError {
+export function failureError(server: string, { outcome, cause, key, retryAfterMs }: Failure, maybeApplied: boolean): AlonceError {
   const [code, what, remedy] = FAILURES[outcome]
   if (cause instanceof Stranger) return new AlonceError(code, cause.message, { maybeApplied })
   const reason = (cause as { readonly code?: string } | undefined)?.code
-  return new AlonceError(code, `${server} ${what}${reason ? ` (${reason})` : ''}. ${remedy}`, {
+  const advice = /CERT|VERIFY/.test(reason ?? '') ? 'Check its certificate, and the authority that this client has.' : remedy
+  return new AlonceError(code, `${server} ${what}${reason ? ` (${reason})` : ''}. ${advice}`, {
     cause,
+    key,
     retryAfterMs,
     maybeApplied,
   })
