@@ -33,7 +33,7 @@ function contenders(server: Served, url: string): Contender[] {
 /** The snapshots that the server takes by itself. It is killed in the one after the last, so its log is as long as it gets. */
 async function measureSnapshots({ full, rounds }: ClusterWish) {
   const untilWriting = async (wanted: boolean): Promise<number> => {
-    while (readdirSync(full).some((name) => name.endsWith('.snap.tmp')) !== wanted) await delay(5)
+    while (readdirSync(full).some((name) => name.endsWith('.state.tmp')) !== wanted) await delay(5)
     return performance.now()
   }
   const server = await serve(full)

@@ -7,7 +7,8 @@ import { type Finding, foreign, type Refusal } from './failure.ts'
 const digits = (value: number): string => String(value).padStart(16, '0')
 
 export const segmentName = (sequence: number): string => `segment-${digits(sequence)}.log`
-export const snapshotName = (index: number): string => `snapshot-${digits(index)}.snap`
+/** Not `.snap`: `jest -u` deletes such files anywhere in its project. */
+export const snapshotName = (index: number): string => `snapshot-${digits(index)}.state`
 /** A file has this name until it is complete. The next start removes what is left of such files. */
 export const temporary = (name: string): string => `${name}.tmp`
 
@@ -28,8 +29,8 @@ export function sortListing(names: readonly string[]): Listing {
       .sort((a, b) => a - b)
   return {
     segments: numbers(/^segment-(\d{16})\.log$/),
-    snapshots: numbers(/^snapshot-(\d{16})\.snap$/),
-    temporaries: names.filter((name) => /^(segment|snapshot)-\d{16}\.(log|snap)\.tmp$/.test(name)).sort(),
+    snapshots: numbers(/^snapshot-(\d{16})\.state$/),
+    temporaries: names.filter((name) => /^(segment|snapshot)-\d{16}\.(log|state)\.tmp$/.test(name)).sort(),
   }
 }
 

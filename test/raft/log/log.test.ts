@@ -183,7 +183,7 @@ describe('snapshots', () => {
     const older = log.readSnapshot()
     const first = await older.next()
     await log.createSnapshot(meta(9), slicesOf(9))
-    expect(disk.names().filter((name) => name.includes('snapshot'))).toEqual(['snapshot-0000000000000009.snap'])
+    expect(disk.names().filter((name) => name.includes('snapshot'))).toEqual(['snapshot-0000000000000009.state'])
     expect(await snapshotBytes(log)).toBe(stateAt(9))
     expect(first.done).toBe(false)
     await older.return()

@@ -20,7 +20,7 @@ import {
 } from './sample.ts'
 
 const segment = (sequence: number): string => `segment-${String(sequence).padStart(16, '0')}.log`
-const snapshot = (index: number): string => `snapshot-${String(index).padStart(16, '0')}.snap`
+const snapshot = (index: number): string => `snapshot-${String(index).padStart(16, '0')}.state`
 const restart = { segmentBytes: 8192 }
 
 /** Three batches of one entry, of two sectors each: bytes 512 to 1535, 1536 to 2559 and 2560 to 3583. */

@@ -95,12 +95,12 @@ describe('two segments and a snapshot', () => {
     if (long) print('A flipped bit in two segments and a snapshot', table)
     expect([...table.keys()].map((name) => name.split('-')[0])).toEqual(['segment', 'segment', 'snapshot'])
     expect(wrongIn(table)).toBe(0)
-    expect([...(table.get('snapshot-0000000000000011.snap')?.keys() ?? [])]).toEqual(['refused: repair from peers'])
+    expect([...(table.get('snapshot-0000000000000011.state')?.keys() ?? [])]).toEqual(['refused: repair from peers'])
   })
 
   test('a snapshot that ends at any byte is refused', { timeout }, async () => {
     const files = await sampleFiles(openLog)
-    const name = 'snapshot-0000000000000011.snap'
+    const name = 'snapshot-0000000000000011.state'
     const content = files.get(name) ?? Buffer.alloc(0)
     const table: Table = new Map()
     for (let at = 0; at < content.length; at += stride(7))
