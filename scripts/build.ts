@@ -4,7 +4,7 @@
  * point. The code is not minified, so that stack traces are readable.
  */
 import { spawnSync } from 'node:child_process'
-import { existsSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, globSync, readFileSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import { bundleCommandLine } from './bundle-command-line.ts'
@@ -25,6 +25,11 @@ const entryPoints = Object.values(exports).flatMap((entry) =>
   typeof entry === 'string' ? [] : [join(ROOT, entry['@alonce/source'])],
 )
 
+/** What `import()` loads is an entry point too. */
+const loadedLate = globSync(join(ROOT, 'lib/**/*.ts')).flatMap((file) =>
+  [...readFileSync(file, 'utf8').matchAll(/import\('(\.[^']+)'\)/g)].map(([, path = '']) => join(file, '..', path)),
+)
+
 /**
  * esbuild puts modules into one file if the same entry points need them. So this plugin adds an import of `alonce` to each entry
  * point. Each needs most of `alonce` anyway, and a bundler removes the rest.
@@ -33,7 +38,7 @@ const oneCore: Plugin = {
   name: 'one-core',
   setup({ onLoad, onResolve }) {
     const core = join(ROOT, 'lib/index.ts')
-    const others = new Set(entryPoints.filter((path) => path !== core))
+    const others = new Set([...entryPoints, ...loadedLate].filter((path) => path !== core))
     onResolve({ filter: /\.ts$/ }, ({ path, resolveDir }) => ({ path: resolve(resolveDir, path), sideEffects: true }))
     onLoad({ filter: /\.ts$/ }, ({ path }) => {
       if (!others.has(path)) return undefined

@@ -89,7 +89,7 @@ describe('the published package', () => {
     for (const line of lines) expect(Number(line.split(' ')[1])).toBeGreaterThan(0)
   })
 
-  test('to import alonce and alonce/middy takes four files, and nothing of Node that is slow to load', async () => {
+  test('to import alonce and alonce/middy takes three files, and nothing of Node that is slow to load', async () => {
     const script = `import { registerHooks } from 'node:module'
       const urls = []
       registerHooks({ load: (url, context, next) => (urls.push(url), next(url, context)) })
@@ -99,7 +99,7 @@ describe('the published package', () => {
     const urls = JSON.parse(await run(process.execPath, ['--input-type=module', '-e', script], folder)) as string[]
     const files = urls.filter((url) => url.startsWith('file:')).map((url) => url.split('/dist/lib/')[1])
     expect(files).toEqual(expect.arrayContaining(['index.js', 'middleware/middy/middlewares.js']))
-    expect(files).toHaveLength(4)
+    expect(files).toHaveLength(3)
     expect(urls.filter((url) => url.startsWith('node:')).sort()).toEqual([
       'node:async_hooks',
       'node:diagnostics_channel',
