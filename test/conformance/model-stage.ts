@@ -29,7 +29,7 @@ interface Sent {
 /** Commands that a store may do as "read, then write if it is still so": a mishap that meets the reading unsettles nothing. */
 const SELDOM: ReadonlySet<CommandType> = new Set(['lock.break', 'once.forget', 'once.unhold', 'once.settle'])
 
-/** No client of ours sends one request more often than this within the time of a call. */
+/** No request is applied more often than this within the time of a call. */
 const MOST_SENDINGS = 4
 /** What a sender that queues has seen, or believes: all three with each state of the lock. */
 const QUEUE_HINTS: { readonly [leaseMs: number]: LockAcquire['hint'] } = { 3000: 'free', 5000: 'queue' }
@@ -167,7 +167,7 @@ export class ModelStage {
     const { client, command } = sent
     const options: SendOptions = resent ? { resent, firstSentAtMs: sent.firstSentAtMs } : {}
     const startMs = this.#world.now
-    const disturbance = disturb(client.wire, this.#requestOf(command), mishap)
+    const disturbance = disturb(client, this.#requestOf(command), mishap)
     const running = this.#execute(client, command, options).then(
       (reply) => ({ reply, unavailable: false, maybeApplied: false }),
       (error: unknown) => {
@@ -349,14 +349,16 @@ function ownersOf(record: AlonceRecord | undefined): readonly string[] {
   return alone === undefined ? others : [alone, ...others]
 }
 
-function disturb(wire: Wire, request: RequestType, mishap: Mishap): { letGo(): void } | undefined {
+function disturb({ wire, store }: Client, request: RequestType, mishap: Mishap): { letGo(): void } | undefined {
   switch (mishap) {
     case 'none':
       return undefined
     case 'held':
       return wire.hold(request)
     case 'outage':
-      wire.cut('drop-answer')
+      // Raft's client sends for as long as its time lasts, and each copy of a renewal is applied. The model can follow only a few.
+      wire.inject('drop-answer', undefined, 3)
+      wire.cut(store.name === 'raft' ? 'drop-request' : 'drop-answer')
       return undefined
     case 'outage-unseen':
       wire.cut('throttle')

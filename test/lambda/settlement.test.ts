@@ -32,7 +32,12 @@ describe.skipIf(dynamodbMissing).concurrent('functions/settlement on Lambda', ()
   })
 
   async function open(injectFault: InjectFault, leaseMs: number = LEASE_MS): Promise<LambdaFunction> {
-    const network = new EnvironmentNetwork({ [DYNAMODB]: String(localConfig().endpoint) }, injectFault)
+    // Only what follows the query for the orders: after a time-out the store sends a `PutItem` of its own.
+    const haveQueried = new Set<unknown>()
+    const network = new EnvironmentNetwork({ [DYNAMODB]: String(localConfig().endpoint) }, (request) => {
+      if (request.operation === 'Query') haveQueried.add(request.invocation)
+      return haveQueried.has(request.invocation) ? injectFault(request) : undefined
+    })
     const { tableName: ALONCE_TABLE } = await testTable()
     const fn = new LambdaFunction({
       name: 'settlement',

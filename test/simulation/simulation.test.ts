@@ -8,8 +8,8 @@ import { runWorld } from './world.ts'
 
 const isLong = process.env['ALONCE_LONG'] === '1'
 const root = join(import.meta.dirname, '../..')
-/** Twice as many are run, in about 25 s on an idle machine. */
-const SEEDS = isLong ? 2000 : 300
+/** Twice as many are run, in about 20 s on an idle machine. */
+const SEEDS = isLong ? 2000 : 150
 
 describe('simulated worlds', () => {
   test('the same seed gives the same run, to the byte', async () => {

@@ -16,6 +16,7 @@ import { problems, Recorder } from '../support/history.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 import { PATIENCE_MS } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
+import { World } from '../support/world.ts'
 
 const DAY_MS = 86_400_000
 const three = (): MemoryRows[] => ['a', 'b', 'c'].map((name) => new MemoryRows(Date.now, name))
@@ -50,14 +51,20 @@ describe('requests to the databases', () => {
   }
 
   test('six to acquire, three to renew, to release and to replay, nine for a first guarded call', async () => {
-    const members = three().map(counted)
-    const [store, another] = [quorumStore(members), quorumStore(members)]
+    // In virtual time: a renewal in the millisecond of its grant may have nothing to write, and reads first.
+    const world = new World()
+    const members = ['a', 'b', 'c'].map((name) => counted(new MemoryRows(() => world.now, name)))
+    const [store, another] = [
+      quorumStore(members, { runtime: world.client() }),
+      quorumStore(members, { runtime: world.client() }),
+    ]
     // Each learns the time.
     for (const one of [store, another]) await withLock({ store: one, key: 'warm' }, () => undefined)
 
     const lock = await acquireLock({ store, key: 'a', leaseMs: 60_000 })
     const acquired = requests
     expect(acquired).toBeGreaterThan(0)
+    await world.advance(1000)
     expect(await costOf(() => lock.renew())).toBe(3)
     expect(await costOf(() => lock.release())).toBe(3)
     expect(await costOf(() => acquireLock({ store, key: 'b' }))).toBe(6)

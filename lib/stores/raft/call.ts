@@ -105,6 +105,6 @@ export class ServerCall extends Call {
     const mostMs = this.#server.link.hasOthers ? MIN_PAUSE_MS + failingMs / 8 : Number.POSITIVE_INFINITY
     const ms = Math.max(retryAfterMs, Math.min(mostMs, backOffMs(this.runtime.random, this.#failures++, FAILURE_MS)))
     if (error.code !== 'STORE_UNAVAILABLE' || ms >= this.remainingMs || failingMs + ms > this.#retryMs) throw error
-    await this.wait(ms)
+    await this.wait(Math.floor(ms))
   }
 }

@@ -62,7 +62,10 @@ describe.each(hosts)('keys and results on $name under middy $major', (host) => {
     }
     const decline = async (_: Payment) => 'declined'
     const chained = s.middy().use(refusing).use(idempotent(s.once)).handler(decline)
-    const wrapped = s.middy().use(refusing).handler(makeIdempotent(decline, s.once) as never)
+    const wrapped = s
+      .middy()
+      .use(refusing)
+      .handler(makeIdempotent(decline, s.once) as never)
     expect(await s.call(chained, payment('p1'))).toEqual({ statusCode: 402 })
     expect(await s.call(chained, payment('p1'))).toBe('declined')
     expect(await s.call(wrapped, payment('p1'))).toEqual({ statusCode: 402 })
