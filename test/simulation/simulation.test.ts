@@ -25,6 +25,13 @@ describe('simulated worlds', () => {
     expect(lines).toBeGreaterThan(1000)
   })
 
+  test.each([18_513, 22_776])(
+    'seed %i: a group serves though two removed members name each other as its leader',
+    async (seed) => {
+      expect((await runWorld({ seed })).problem).toBeUndefined()
+    },
+  )
+
   test('no violation with the first seeds, and with others that change with every commit', async () => {
     const events = { seeds: 0, elections: 0, operations: 0, installed: 0, dead: 0 }
     for (const seed of [...from(1), ...from(seedOfCommit())]) {
