@@ -152,10 +152,10 @@ describe('a follower that needs a snapshot', () => {
     const { cluster, late } = await leftBehind()
     await halfReceived(cluster)
     const { disk } = cluster.member(late)
-    expect(files(cluster, late, /snap.tmp/).map((name) => disk.content(name).length > 80 * KIB)).toEqual([true])
+    expect(files(cluster, late, /state.tmp/).map((name) => disk.content(name).length > 80 * KIB)).toEqual([true])
     cluster.isolate(late)
     await cluster.run(600)
-    expect(files(cluster, late, /snap.tmp/)).toEqual([])
+    expect(files(cluster, late, /state.tmp/)).toEqual([])
   })
 
   test('R16 tells the leader that it has no room, is asked again seldom, and catches up when it has', async () => {
@@ -182,7 +182,7 @@ describe('stop() leaves no operation running and no file open', () => {
         atStop = [disk.running, disk.openFiles, disk.begun]
       })
     await cluster.run(1000)
-    expect([atStop, files(cluster, id, /snap.tmp/)]).toEqual([[0, 0, disk.begun], []])
+    expect([atStop, files(cluster, id, /state.tmp/)]).toEqual([[0, 0, disk.begun], []])
   }
 
   test.each(['lead', 'late'] as const)('during a transfer: %s', async (which) => {
@@ -201,7 +201,7 @@ describe('stop() leaves no operation running and no file open', () => {
     const cluster = await alone({ snapshotAfterBytes: 4 * KIB })
     cluster.machine(1).snapshot = () => Array(1000).fill(Buffer.alloc(4 * KIB))
     await load(cluster, 20)
-    expect(files(cluster, 1, /snap.tmp/)).toHaveLength(1)
+    expect(files(cluster, 1, /state.tmp/)).toHaveLength(1)
     await expectCleanStop(cluster, 1)
   })
 })
