@@ -26,7 +26,7 @@ describe('simulated worlds', () => {
   })
 
   test.each([18_513, 22_776])(
-    'seed %i: a group serves though two removed members name each other as its leader',
+    'seed %i: two removed members do not name each other as the leader for ever',
     async (seed) => {
       expect((await runWorld({ seed })).problem).toBeUndefined()
     },

@@ -52,8 +52,6 @@ export class World {
   readonly profile: Profile
   readonly scheduler: Scheduler = new Scheduler()
   readonly hosts: Host[] = []
-  /** Once the operator has taken the removed members out of service: the others. */
-  #inUse: readonly number[] | undefined
   readonly network: SimulatedNetwork
   readonly invariants: Invariants
   readonly faults: readonly Fault[]
@@ -116,7 +114,7 @@ export class World {
         history: this.#history,
         invariants: this.invariants,
         // Clients forget the members that are gone for good.
-        hosts: () => this.hosts.filter(({ id, isDamaged }) => !isDamaged && (this.#inUse?.includes(id) ?? true)),
+        hosts: () => this.hosts.filter(({ isDamaged }) => !isDamaged),
         delay: () => (!this.faultsEnded && this.#random.happens(this.profile.loss) ? undefined : this.network.delay()),
         ghosts: () => (this.faultsEnded ? 0 : this.profile.repeats),
         log: (line) => this.log(line),
@@ -320,8 +318,7 @@ export class World {
     if (this.#problem) return
     this.log('converged')
     const served = this.#serve()
-    const serves = (): Promise<boolean> => this.#until(this.scheduler.now + SETTLE_MS, () => served.left === 0)
-    const isServed = (await serves()) || (this.#retireRemoved() && (await serves()))
+    const isServed = await this.#until(this.scheduler.now + SETTLE_MS, () => served.left === 0)
     this.#guard(() => verify(isServed, () => `the group does not serve within ${SETTLE_MS} ms: ${this.#describeMembers()}`))
     const isAgreed = (): boolean => this.#hasConverged() && this.#isUpgraded()
     const agreed = await this.#until(this.scheduler.now + SETTLE_MS, this.#nowAndThen(isAgreed))
@@ -333,17 +330,6 @@ export class World {
     )
     this.#guard(() => verify(isTidy, () => `room is not given back: ${waste()}`))
     this.log('ended')
-  }
-
-  /**
-   * Without a `Roster` nobody tells a removed member to stop (R19). Two of them may name each other as the leader for ever, and these
-   * clients follow every hint, which `raftStore` does not. Returns whether there were any.
-   */
-  #retireRemoved(): boolean {
-    const { voters, learners = [] } = this.leader()?.node?.status().configuration ?? {}
-    if (this.profile.hasRoster || !voters) return false
-    this.#inUse = [...voters, ...learners]
-    return this.#inUse.length < this.hosts.length
   }
 
   /** Once all members know the newer transitions, the group has to use them. */

@@ -117,6 +117,11 @@ export class RaftCore {
     return this.#raft.settings.electionTicks
   }
 
+  /** Whether the longest election timeout has passed without a leader. Only a member that may not campaign waits that long. */
+  get isOutOfTouch(): boolean {
+    return this.#raft.electionElapsed >= 2 * this.electionTicks
+  }
+
   /** For a caller that knows that the leader is gone: this member then votes for another without waiting for a timeout. */
   forgetLeader(): void {
     forgetLeader(this.#raft)

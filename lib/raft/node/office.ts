@@ -38,9 +38,9 @@ export class Office {
     return this.#canStamp
   }
 
-  /** Whom a client should ask: the leader, or its successor while it hands over. */
+  /** Whom a client should ask: the leader, or its successor while it hands over. A removed member soon knows of nobody. */
   get hint(): MemberId {
-    return this.#core.transferee || this.#lead || this.#successor
+    return this.#core.isOutOfTouch ? NONE : this.#core.transferee || this.#lead || this.#successor
   }
 
   /** Returns whether the term, the role or the leader has changed. */
