@@ -1,16 +1,17 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from 'node:http'
 import { Server as SecureServer } from 'node:https'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { addressText, type HostAndPort } from '../stores/raft/endpoint.ts'
 import { CONNECT_PATH, HELLO_HEADER, helloText, PROTOCOL } from '../stores/raft/protocol.ts'
-import { admit } from './http/access.ts'
+import { admit, hasSecret } from './http/access.ts'
 import { Problem, STATUSES, saidOf } from './http/problem.ts'
 import { route, type Site } from './http/router.ts'
 import { listenError } from './mistakes.ts'
 import type { TlsFiles } from './options.ts'
 import { PEER_PATH, PEER_PROTOCOL } from './peers/hello.ts'
+import { Sockets } from './sockets.ts'
 
 const MAX_CONNECTIONS = 10_000
 const OPTIONS = {
@@ -28,14 +29,17 @@ const TLS = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: 10
 export class Listener {
   readonly #site: Site
   readonly #http: Server | SecureServer
-  readonly #sockets = new Set<Duplex>()
+  readonly #sockets: Sockets
 
-  constructor(site: Site, pem: TlsFiles | undefined) {
-    const handle = (request: IncomingMessage, response: ServerResponse): void => void route(request, response, site)
+  constructor(site: Site, pem: TlsFiles | undefined, maxConnections: number = MAX_CONNECTIONS) {
+    const handle = (request: IncomingMessage, response: ServerResponse): void => {
+      this.#recognize(request)
+      void route(request, response, site)
+    }
+    this.#sockets = new Sockets(maxConnections)
     this.#site = site
     this.#http = pem ? new SecureServer({ ...OPTIONS, ...TLS, ...pem }, handle) : createServer(OPTIONS, handle)
-    this.#http.maxConnections = MAX_CONNECTIONS
-    this.#http.on('connection', (socket: Duplex) => this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket))))
+    this.#http.on('connection', (socket: Socket) => this.#sockets.add(socket))
     this.#http.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
       // Node.js hands the socket over even while it owes an earlier request its answer, and has no public word for that.
       if (Reflect.get(socket, '_httpMessage')) socket.destroy()
@@ -58,10 +62,15 @@ export class Listener {
     if (this.#http instanceof SecureServer) this.#http.setSecureContext(pem)
   }
 
+  #recognize({ socket, headers }: IncomingMessage): void {
+    this.#sockets.keepIf(socket, () => hasSecret(headers, 'clients', this.#site.settings))
+  }
+
   #upgrade(request: IncomingMessage, socket: Duplex): void {
     const isPeer = request.url === PEER_PATH
     const protocol = isPeer ? PEER_PROTOCOL : PROTOCOL
     socket.on('error', () => socket.destroy())
+    this.#recognize(request)
     try {
       admit(request, isPeer ? 'members' : 'clients', this.#site.settings)
       if (request.headers.upgrade !== protocol) throw new Problem('wrong-protocol')
@@ -84,7 +93,7 @@ export class Listener {
 
   async close(): Promise<void> {
     const closed = new Promise((resolve) => this.#http.close(resolve))
-    for (const socket of this.#sockets) socket.destroy()
+    this.#sockets.destroyAll()
     await closed
   }
 }

@@ -3,11 +3,14 @@ import { connect } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { withIdempotency } from '../../lib/index.ts'
 import type { LogIndex } from '../../lib/raft/core/entry.ts'
+import type { Site } from '../../lib/server/http/router.ts'
+import { Listener } from '../../lib/server/listener.ts'
+import { serverSettings } from '../../lib/server/options.ts'
 import { decodeReply, encodeRequest } from '../../lib/stores/raft/codec.ts'
 import { endpointAt, hostAndPort } from '../../lib/stores/raft/endpoint.ts'
 import type { RequestKind } from '../../lib/stores/raft/protocol.ts'
 import { SocketLink } from '../../lib/stores/raft/socket-link.ts'
-import { embedded } from './running.ts'
+import { embedded, SECRET } from './running.ts'
 import { begin, complete, Driver, requestOf } from './state/driver.ts'
 
 /** A connection that sends all at once, and reads nothing by itself. */
@@ -68,4 +71,17 @@ test('an upgrade behind an unanswered request ends the connection: it could neve
   expect(await new Promise((resolve) => socket.on('data', () => resolve('open')).on('close', () => resolve('ended')))).toBe(
     'ended',
   )
+})
+
+test('R8 when all connections are taken, those without the secret make room, and no others', async () => {
+  const listener = new Listener({ settings: serverSettings({ secret: SECRET }) } as Site, undefined, 2)
+  const address = `127.0.0.1:${await listener.listen({ host: '127.0.0.1', port: 0 })}`
+  onTestFinished(() => listener.close())
+  const visit = async (secret: string) => {
+    const socket = pipelined(address, [`GET /health/live HTTP/1.1\r\nauthorization: Bearer ${secret}`])
+    await new Promise((resolve) => socket.on('data', resolve).on('close', resolve))
+    return socket
+  }
+  const sockets = [await visit(SECRET), await visit('a-guess'), await visit(SECRET), await visit(SECRET)]
+  await expect.poll(() => sockets.map(({ closed }) => closed)).toEqual([false, true, false, true])
 })

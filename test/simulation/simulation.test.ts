@@ -25,12 +25,9 @@ describe('simulated worlds', () => {
     expect(lines).toBeGreaterThan(1000)
   })
 
-  test.each([18_513, 22_776])(
-    'seed %i: two removed members do not name each other as the leader for ever',
-    async (seed) => {
-      expect((await runWorld({ seed })).problem).toBeUndefined()
-    },
-  )
+  test.each([18_513, 22_776])('seed %i: two removed members do not name each other as the leader for ever', async (seed) => {
+    expect((await runWorld({ seed })).problem).toBeUndefined()
+  })
 
   test('no violation with the first seeds, and with others that change with every commit', async () => {
     const events = { seeds: 0, elections: 0, operations: 0, installed: 0, dead: 0 }

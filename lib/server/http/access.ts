@@ -1,5 +1,5 @@
 import { timingSafeEqual } from 'node:crypto'
-import type { IncomingMessage } from 'node:http'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import type { TLSSocket } from 'node:tls'
 import { sha256 } from '../../runtime.ts'
 import { isLoopback, type ServerSettings } from '../options.ts'
@@ -9,7 +9,7 @@ export type Audience = 'anybody' | 'clients' | 'operators' | 'members'
 
 /** @throws Problem unless the request comes from one of `audience` */
 export function admit({ headers, socket }: IncomingMessage, audience: Audience, settings: ServerSettings): void {
-  const { secret, clientSecret = '', insecure } = settings
+  const { secret, insecure } = settings
   if (audience === 'members' && settings.tls && !(socket as TLSSocket).authorized)
     throw new Problem('forbidden', 'A member needs a certificate of the cluster’s authority.')
   if (secret === undefined) {
@@ -19,12 +19,17 @@ export function admit({ headers, socket }: IncomingMessage, audience: Audience, 
       .replace(/^\[(.*)\]$/, '$1')
       .toLowerCase()
     if (headers.origin !== undefined || !(insecure || isLoopback(host))) throw new Problem('forbidden')
-    return
   }
-  if (audience === 'anybody') return
+  if (!hasSecret(headers, audience, settings)) throw new Problem('unauthorized')
+}
+
+/** True also where none is needed. */
+export function hasSecret(headers: IncomingHttpHeaders, audience: Audience, settings: ServerSettings): boolean {
+  const { secret, clientSecret = '' } = settings
+  if (secret === undefined || audience === 'anybody') return true
   const [, given] = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '') ?? []
   const accepted = audience === 'clients' ? [secret, clientSecret] : [secret]
-  if (given === undefined || !accepted.some((known) => isSame(known, given))) throw new Problem('unauthorized')
+  return given !== undefined && accepted.some((known) => isSame(known, given))
 }
 
 const isSame = (a: string, b: string): boolean => timingSafeEqual(Buffer.from(sha256(a)), Buffer.from(sha256(b)))
