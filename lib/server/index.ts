@@ -27,15 +27,18 @@ export interface EmbeddedNode extends AsyncDisposable {
  * process.once('SIGTERM', () => node.stop())
  *
  * @throws AlonceError `CONFIG_INVALID`; `STORE_UNAVAILABLE` if folder or port are in use, or the disk fails; `STORE_SCHEMA` if the files
- * can't be used
+ * can't be used. If `signal` ends the wait, its reason
  */
 export async function startRaftNode(options: RaftNodeOptions = {}): Promise<EmbeddedNode> {
   const settings = serverSettings(options)
-  const { onEvent = warn, worker = true } = options
+  const { onEvent = warn, worker = true, signal } = options
   // I37: whatever the listener does, the member goes on.
   const report = (event: ServerEvent): void => void (async () => onEvent(event))().catch(() => warn(event))
   const start = worker ? startWorker : (await import('./server.ts')).startServer
-  const { address, stop } = await start(settings, report)
+  signal?.throwIfAborted()
+  const { address, stop } = await start(settings, report, signal).catch((error) => {
+    throw signal?.aborted ? signal.reason : error
+  })
   const tls = settings.tls && { ca: await readFile(settings.tls.ca, 'utf8') }
   return {
     address,
@@ -52,6 +55,7 @@ function warn({ event, message }: ServerEvent): void {
 async function startWorker(
   settings: ServerSettings,
   report: (event: ServerEvent) => void,
+  signal: AbortSignal | undefined,
 ): Promise<Pick<RunningServer, 'address' | 'stop'>> {
   const { url = '' } = import.meta
   if (!/\/lib\/server\/index\.[jt]s$/.test(url))
@@ -62,6 +66,8 @@ async function startWorker(
     () => undefined,
     (error: Error) => report({ event: 'failed', message: `The server's thread has ended: ${error.message}` }),
   )
+  const abort = (): void => worker.postMessage('abort')
+  signal?.addEventListener('abort', abort)
   const address = await new Promise<string>((resolve, reject) => {
     worker.on('error', reject)
     worker.on('message', (message: WorkerMessage) => {
@@ -69,7 +75,7 @@ async function startWorker(
       else if ('address' in message) resolve(message.address)
       else reject(new AlonceError(message.code, message.message, { option: message.option }))
     })
-  })
+  }).finally(() => signal?.removeEventListener('abort', abort))
   const stop = (): Promise<void> => {
     worker.postMessage('stop')
     return exited

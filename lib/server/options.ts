@@ -1,6 +1,6 @@
 import { isIPv4 } from 'node:net'
 import { resolve } from 'node:path'
-import { callable, flag, refuseUnknown, wholeNumber } from '../check.ts'
+import { abortSignal, callable, flag, refuseUnknown, wholeNumber } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { addressList, addressText, type HostAndPort, hostAndPort, secretOption } from '../stores/raft/endpoint.ts'
 
@@ -29,6 +29,8 @@ export interface RaftNodeOptions {
   readonly insecure?: boolean | undefined
   /** Run in a worker thread, so that a busy application does not stop the member. Default: `true`. */
   readonly worker?: boolean | undefined
+  /** Ends the wait of a first start for the other members. A member that has started is ended by `stop()`. Default: none. */
+  readonly signal?: AbortSignal | undefined
   /** Hears what an operator should know. Default: a warning of the process for each but `leader`. */
   readonly onEvent?: ((event: ServerEvent) => unknown) | undefined
 }
@@ -86,6 +88,7 @@ export function serverSettings(options: RaftNodeOptions): ServerSettings {
     'clientSecret',
     'insecure',
     'worker',
+    'signal',
     'onEvent',
     ...OF_CLUSTERS,
   ])
@@ -94,6 +97,7 @@ export function serverSettings(options: RaftNodeOptions): ServerSettings {
   if (name !== undefined && !(typeof name === 'string' && /^[\w.-]{1,64}$/.test(name)))
     throw configInvalid('name', 'must have 1 to 64 letters, digits, dots, dashes or underscores.')
   flag('worker', options.worker)
+  abortSignal('signal', options.signal)
   callable('onEvent', options.onEvent)
   const listen = hostAndPort('listen', options.listen ?? (options.members || options.join ? '0.0.0.0' : '127.0.0.1'))
   const secret = secretOption('secret', options.secret)

@@ -8,9 +8,12 @@ export type WorkerMessage = ServerEvent | { readonly address: string } | Pick<Al
 
 const tell = (message: WorkerMessage): void => parentPort?.postMessage(message)
 
+const waiting = new AbortController()
+parentPort?.on('message', () => waiting.abort()).unref()
+
 try {
-  const server = await startServer(workerData as ServerSettings, tell)
-  parentPort?.once('message', () => void server.stop()).unref()
+  const server = await startServer(workerData as ServerSettings, tell, waiting.signal)
+  parentPort?.on('message', (order) => order === 'stop' && server.stop())
   tell({ address: server.address })
 } catch (error) {
   if (!isAlonceError(error)) throw error

@@ -29,6 +29,14 @@ describe.each([true, false])('startRaftNode({ worker: %s })', (worker) => {
     const { store } = await embedded({ data, worker })
     expect((await withIdempotency({ store, operation: 'charge', key: 1 }, async () => 'again')) === receipt).toBe(true)
   })
+
+  test('stops waiting for other members when its signal aborts, and frees the folder', async () => {
+    const [data, waiting] = [newFolder(), new AbortController()]
+    const onEvent = () => waiting.abort('enough')
+    await expect(embedded({ data, worker, join: ['127.0.0.1:1'], signal: waiting.signal, onEvent })).rejects.toBe('enough')
+    const { store } = await embedded({ data, worker })
+    expect(await withLock({ store, key: 'a' }, async () => 'ran')).toBe('ran')
+  })
 })
 
 test('by default the member answers while the application blocks its thread', async () => {
