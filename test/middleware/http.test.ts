@@ -29,6 +29,8 @@ describe('options are checked when the handler is made', () => {
     ['fingerprnt', () => httpIdempotency(fine, { ...valid, fingerprnt: 1 } as never)],
     ['fingerprint', () => httpIdempotency(fine, { ...valid, fingerprint: 'body' as never })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: 500 as never })],
+    ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: ((response: Response) => response.ok) as never })],
+    ['methods', () => httpIdempotency(fine, { ...valid, methods: [] })],
     ['header', () => httpIdempotency(fine, { ...valid, header: 'Idempotency Key' })],
     ['methods', () => httpIdempotency(fine, { ...valid, methods: 'POST' as never })],
     ['omitHeaders', () => httpIdempotency(fine, { ...valid, omitHeaders: ['a:b'] })],
@@ -242,6 +244,28 @@ describe('Lambda', () => {
     expect([await statusOf('{"cents":5}'), await statusOf('{"cents":5}'), await statusOf('{"cents":6}')]).toEqual([201, 201, 422])
   })
 
+  test('I5 a body that a middleware has decoded is not decoded again, which would drop the point of an amount', async () => {
+    const handler = httpIdempotency(async (_event: object) => ({ statusCode: 201 }), options())
+    const statusOf = async (body: string) =>
+      (await handler({ ...httpEvent(sent), body, isBase64Encoded: true }, context)).statusCode
+    expect([await statusOf('{"euros":1.50}'), await statusOf('{"euros":150}')]).toEqual([201, 422])
+  })
+
+  test('a key that a middleware has put into the single headers of a REST event counts', async () => {
+    let runs = 0
+    const pay = async (_event: object) => ({ statusCode: 201, body: `${++runs}` })
+    const handler = httpIdempotency(pay, { ...options(), onMissingKey: 'run-unprotected' })
+    for (const _ of [1, 2]) await handler({ ...restEvent(sent), multiValueHeaders: { accept: ['*/*'] } }, context)
+    expect(runs).toBe(1)
+  })
+
+  test.each(['APPROVED', 1000])('I41 a provider’s statusCode %j is no failure: it does not run again', async (statusCode) => {
+    let runs = 0
+    const handler = httpIdempotency(async (_event: object) => ({ statusCode, id: ++runs }), options())
+    for (const _ of [1, 2]) await handler(httpEvent(sent), context)
+    expect(runs).toBe(1)
+  })
+
   test('scope gets the event as it is', async () => {
     const seen: unknown[] = []
     const scope = (event: object) => {
@@ -304,6 +328,26 @@ describe('fetch', () => {
   test('Response.error() that is to be stored comes back as 502: no server can send its status 0', async () => {
     const handler = fetchIdempotency(() => Response.error(), { ...options(), storeWhen: () => true })
     expect([(await handler(post())).status, (await handler(post())).status]).toEqual([0, 502])
+  })
+
+  test('where the key is optional, one of an unknown caller is refused: its client relies on it', async () => {
+    const handler = fetchIdempotency(() => new Response('paid'), {
+      ...options(),
+      scope: () => undefined,
+      onMissingKey: 'run-unprotected',
+    })
+    expect((await handler(post())).status).toBe(400)
+    expect((await handler(new Request(post(), { headers: {} }))).status).toBe(200)
+  })
+
+  test('a form that is sent again is the same request, though its parts have a new boundary', async () => {
+    const handler = fetchIdempotency(() => new Response('paid'), options())
+    const statusOf = async (cents: string) => {
+      const body = new FormData()
+      body.set('cents', cents)
+      return (await handler(new Request(post().url, { method: 'POST', headers: sent.headers, body }))).status
+    }
+    expect([await statusOf('5'), await statusOf('5'), await statusOf('6')]).toEqual([200, 200, 422])
   })
 
   test('the handle can be spread, as elsewhere', async () => {
@@ -381,14 +425,19 @@ describe('fetch', () => {
 
   test('I41 a body that breaks off, or an answer that is none, comes after the effect: it does not run again', async () => {
     const broken = () => new ReadableStream({ pull: (controller) => controller.error(new Error('broken')) })
-    for (const answer of [() => new Response(broken()), () => undefined as never]) {
+    for (const answer of [
+      () => new Response(broken()),
+      () => undefined as never,
+      () => ({ id: 1 }) as never,
+      () => ({ status: 'paid' }) as never,
+    ]) {
       let runs = 0
       const handler = fetchIdempotency(() => {
         runs++
         return answer()
       }, options())
       const first = await handler(post())
-      if (first) await expect(first.text()).rejects.toThrow('broken')
+      if (first instanceof Response) await expect(first.text()).rejects.toThrow('broken')
       const again = await handler(post())
       expect([again.status, ((await again.json()) as { code: string }).code]).toEqual([500, 'RESULT_NOT_SERIALIZABLE'])
       expect(runs).toBe(1)

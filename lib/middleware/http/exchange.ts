@@ -149,7 +149,9 @@ interface Judged {
 /** The handler has run: whatever is wrong with its answer, a body that breaks off too, does not make it run again. */
 async function judged<A>(answer: A, answers: Answers<A>, stores: Finish<A>['stores']): Promise<Judged> {
   try {
-    if (!stores(answers.status(answer))) return { kept: answer, policy: 'retry' }
+    const status = answers.status(answer)
+    if (!(status >= 100 && status <= 599)) return { kept: answer, policy: 'unstorable' }
+    if (!stores(status)) return { kept: answer, policy: 'retry' }
     const keeping = await answers.keep(answer)
     return keeping === 'streams' ? { kept: answer, policy: 'unstorable', isStream: true } : { ...keeping, policy: 'store' }
   } catch {

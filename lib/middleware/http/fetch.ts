@@ -70,7 +70,7 @@ const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
 })
 
 /** `Response.error()` has the status 0, which no server can send. */
-const statusOf = (answer: Response): number => answer.status || 502
+const statusOf = (answer: Response): number => (answer.status === 0 ? 502 : answer.status)
 
 async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ readonly kept: Kept } | 'streams'> {
   if (answer.headers.get('content-type')?.toLowerCase().startsWith('text/event-stream')) {

@@ -208,10 +208,12 @@ function queryOf(event: HttpEvent): HttpRequest['query'] {
   return Object.entries(values).flatMap(([name, given]) => [given ?? []].flat().map((value) => [name, value] as const))
 }
 
+/** Only the multi-values show that it was sent twice. But a middleware that adds a header leaves them as they are. */
 function headerOf({ headers, multiValueHeaders }: HttpEvent, wanted: string): readonly string[] {
-  return Object.entries(multiValueHeaders ?? headers ?? {}).flatMap(([name, given]) =>
-    name.toLowerCase() === wanted ? [given ?? []].flat() : [],
-  )
+  const valuesIn = (all: Values | MultiValues): readonly string[] =>
+    Object.entries(all).flatMap(([name, given]) => (name.toLowerCase() === wanted ? [given ?? []].flat() : []))
+  const sent = valuesIn(multiValueHeaders ?? {})
+  return sent.length > 0 ? sent : valuesIn(headers ?? {})
 }
 
 /**
@@ -221,5 +223,8 @@ function headerOf({ headers, multiValueHeaders }: HttpEvent, wanted: string): re
  */
 function bodyOf({ body, isBase64Encoded }: HttpEvent): Uint8Array {
   if (typeof body === 'object' && body !== null) return Buffer.from(canonicalJson(body))
-  return Buffer.from(String(body ?? ''), isBase64Encoded === true ? 'base64' : 'utf8')
+  const text = String(body ?? '')
+  const decoded = isBase64Encoded === true ? Buffer.from(text, 'base64') : undefined
+  // A middleware may have decoded it and left the flag. Node skips what is no base64: 1.50 would be 150.
+  return decoded?.toString('base64') === text ? decoded : Buffer.from(text)
 }

@@ -1,4 +1,5 @@
-import { refuseInstance, synchronous, wholeNumber } from '../../check.ts'
+import { STATUS_CODES } from 'node:http'
+import { readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { askHook } from '../../events.ts'
 import { type IdempotencyOptions, type Payload, type Plan, planOf, unrejected } from '../../idempotency/options.ts'
@@ -80,6 +81,7 @@ export function httpSettings<Q>(options: HttpIdempotencyOptions<Q>): HttpSetting
   if ('predecessor' in options) throw configInvalid('predecessor', 'is not an option of HTTP: use makeIdempotent meanwhile.')
   const { header, methods, fingerprint, storeWhen, omitHeaders, statuses, documentationUrl, ...rest } = options
   for (const [name, given] of Object.entries({ fingerprint, storeWhen })) synchronous(name, given)
+  if (methods?.length === 0) throw configInvalid('methods', 'is empty: no request would be protected.')
   return {
     plan: planOf<[request: Q]>({ ...rest, key: () => undefined }),
     fingerprint: fingerprint as HttpSettings['fingerprint'],
@@ -97,6 +99,8 @@ export function planFor({ plan, fingerprint }: HttpSettings, { key, request, ori
   return {
     ...plan,
     key: () => (key.is === 'given' ? key.key : undefined),
+    // With a key, only the scope can be missing. That client relies on its key.
+    onMissingKey: key.is === 'given' ? 'reject' : plan.onMissingKey,
     fingerprint: () => (fingerprint ? unrejected(fingerprint(original, request.body)) : defaultFingerprint(request)),
   }
 }
@@ -127,5 +131,8 @@ const isFinal = (statusCode: number): boolean => statusCode < 500 && !PASSING.ha
 /** The handler has run when this is asked: a judge that throws must not make it run again. */
 function judge(given: HttpIdempotencyOptions<unknown>['storeWhen']): (statusCode: number) => boolean {
   if (!given) return isFinal
+  // Elsewhere it is a function of the result. Such a one refuses every number, and each repetition would run.
+  if (Object.keys(STATUS_CODES).every((status) => readable(() => !unrejected(given(Number(status))))))
+    throw configInvalid('storeWhen', 'stores no response at all. It gets the status, a number: (status) => status < 500.')
   return (statusCode) => askHook('storeWhen', () => given(statusCode), isFinal(statusCode))
 }

@@ -26,7 +26,9 @@ export const asked = (request: HttpRequest, original: unknown, header: string): 
 })
 
 /** Parameters of one name keep their order; otherwise it says nothing. */
-export function defaultFingerprint({ method, path, query, body }: HttpRequest): Payload {
+export function defaultFingerprint(request: HttpRequest): Payload {
+  const { method, path, query } = request
+  const body = withoutBoundary(request)
   const values = new Map<string, string[]>()
   for (const [name, value] of query) {
     const known = values.get(name)
@@ -36,6 +38,16 @@ export function defaultFingerprint({ method, path, query, body }: HttpRequest): 
   const sorted = [...values].sort(([a], [b]) => (a < b ? -1 : 1))
   // As one text: thousands of parameters would take long to check one by one.
   return [method, path, JSON.stringify(sorted), sha256(body)]
+}
+
+const BOUNDARY = /^multipart\/.*;\s*boundary="?([^";]{1,70})/i
+
+/** Clients draw a new one whenever they send a form. A 422 would tell them to pay again, under a new key. */
+function withoutBoundary({ body, header }: HttpRequest): Uint8Array {
+  const [, boundary] = BOUNDARY.exec(header('content-type')[0] ?? '') ?? []
+  if (boundary === undefined) return body
+  const parts = Buffer.from(body).toString('latin1').split(`--${boundary}`)
+  return Buffer.from(parts.map((part) => `${part.length}:${part}`).join(''), 'latin1')
 }
 
 /** What the header says. A wrong one is an expected outcome: the answer says why. */
@@ -54,6 +66,8 @@ const QUOTED = /^"((?:[\x20\x21\x23-\x5b\x5d-\x7e]|\\["\\])*)"(.*)$/
 const PARAMETERS = /^(?: *; *[a-z*][a-z0-9_.*-]*(?:=(?:"(?:[^"\\]|\\.)*"|[^;" ]+))?)*$/
 /** What many clients send. A comma is what joins two headers of one name. */
 const BARE = /^[\x20\x21\x23-\x2b\x2d-\x7e]+$/
+/** What JavaScript sends for a variable that holds no key: all requests of that client would be one. */
+const ACCIDENT = /^(?:undefined|null|NaN|\[object \w+\])$/
 
 /**
  * The key in the values of the header `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header): a string of structured
@@ -70,6 +84,7 @@ export function headerKey(values: readonly string[]): HeaderKey {
 }
 
 function bare(raw: string): string | HeaderKey {
+  if (ACCIDENT.test(raw)) return invalid('holds what a client sends for a missing value')
   return raw === '' || BARE.test(raw) ? raw : invalid('may hold printable ASCII only, and needs quotes around a comma or a quote')
 }
 
