@@ -1,6 +1,6 @@
 import { isAlonceError } from '../errors.ts'
 import type { OnEvent } from '../events.ts'
-import { LeaseEndedError, resultOf } from '../lease/ended.ts'
+import { type LeaseEndedError, resultOf } from '../lease/ended.ts'
 import { type KeyPart, lockKey } from '../records/key.ts'
 import { obstacle } from '../records/lock-rules.ts'
 import type { AlonceRecord, Fence } from '../records/record.ts'
@@ -32,7 +32,7 @@ export interface LeaderHandler {
    * the election ends for it.
    */
   onLeading(lock: Lock, signal: AbortSignal): unknown
-  /** Called when the leadership was lost, and why; then the process stands for election again. */
+  /** Called as soon as the leadership is lost, while `onLeading` may still run. When both have ended, the process stands for election again. */
   onLost?(end: LeaseEndedError): unknown
 }
 
@@ -41,8 +41,8 @@ const READS_PER_LEASE = 10
 const MIN_READ_MS = 250
 const MAX_READ_MS = 3000
 const BACK_OFF_MS = [500, 30_000] as const
-/** Timers can't wait for longer, and this one only keeps the process alive. */
-const FOREVER_MS = 2_147_483_647
+/** Timers can't wait for longer: 25 days. */
+const LONGEST_TIMER_MS = 2_147_483_647
 
 /**
  * Takes part in the election of one leader among many processes, and leads while it can, until `signal` aborts. A leader is the holder
@@ -102,23 +102,29 @@ async function stand(request: LockRequest): Promise<Acquisition | 'unavailable' 
 async function lead(lock: HeldLock, handler: LeaderHandler, request: LockRequest): Promise<number> {
   const sinceMs = monotonic(request)
   const over = request.signal ? AbortSignal.any([lock.signal, request.signal]) : lock.signal
-  const hasFailed = new AbortController()
-  // A timer keeps the process alive until it is told to stop, whatever `onLeading` returns, and also while that is pending.
-  const untilOver = sleep(request.store.runtime.timer, FOREVER_MS, AbortSignal.any([over, hasFailed.signal]))
+  // At once: it may be what stops the work, and another leads in a moment.
+  const told = untilAborted(request, lock.signal).then(() => {
+    const end = lock.signal.reason
+    return end.reason === 'released' ? undefined : handler.onLost?.(end)
+  })
+  told.catch(() => undefined) // thrown below, when the work has ended
   try {
     await resultOf(() => handler.onLeading(lock, over))
-    await untilOver
+    await untilAborted(request, over)
   } catch (error) {
-    // An error that the loss itself has caused is reported below, by `onLost`.
+    // An error that the loss itself has caused is reported by `onLost`.
     if (!over.aborted || (error !== over.reason && !(error instanceof Error && error.name === 'AbortError'))) throw error
   } finally {
-    hasFailed.abort()
     // Only now: the leader's work is over before the next leader's begins.
     await lock[Symbol.asyncDispose]()
   }
-  const end = lock.signal.reason
-  if (end instanceof LeaseEndedError && end.reason !== 'released') await handler.onLost?.(end)
+  await told
   return elapsedMs(request, sinceMs)
+}
+
+/** Its timer keeps the process alive, whatever `onLeading` returns, and also while that is pending. */
+async function untilAborted({ store }: LockRequest, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) await sleep(store.runtime.timer, LONGEST_TIMER_MS, signal)
 }
 
 /** Waits by reading until nobody seems to lead. */

@@ -3,7 +3,10 @@ import { createInterface } from 'node:readline'
 import { describe, expect, test } from 'vitest'
 import { electLeader, type LeaderHandler, observeLeader } from '../../../lib/index.ts'
 import { lockKey } from '../../../lib/records/key.ts'
+import { DAY_MS } from '../../../lib/records/time.ts'
+import { memoryStore } from '../../../lib/stores/memory.ts'
 import { backends } from '../../support/backends.ts'
+import { World } from '../../support/world.ts'
 import { errorOf, LEASE_MS, type Process, SURELY_OVER_MS, setUp } from './setting.ts'
 
 interface Standing {
@@ -26,6 +29,18 @@ function stand(one: Process, label: string, more: Partial<LeaderHandler> = {}): 
   })
   return { stop: () => stopping.abort(), done, log }
 }
+
+test('a leader leads for longer than a timer can wait, 25 days', async () => {
+  const world = new World()
+  const stopping = new AbortController()
+  const options = { store: memoryStore({ runtime: world.client() }), key: 'office', leaseMs: DAY_MS, signal: stopping.signal }
+  let terms = 0
+  const done = electLeader({ ...options, onEvent: () => undefined }, { onLeading: () => terms++ })
+  await world.advance(30 * DAY_MS)
+  stopping.abort()
+  await world.run(done)
+  expect(terms).toBe(1)
+})
 
 describe.each(backends)('leaders, on $name', (backend) => {
   test('L36 one that gives a generator, which does nothing, gives up and says so', async () => {
@@ -104,6 +119,21 @@ describe.each(backends)('leaders, on $name', (backend) => {
     expect(only.log).toEqual(['leads', 'stops', 'lost', 'leads'])
     only.stop()
     await world.run(only.done)
+  })
+
+  test('onLost is called before another leads, while onLeading is still at work: it may be what stops that', async () => {
+    const { world, process } = await setUp(backend)
+    const a = process()
+    const work = Promise.withResolvers<void>()
+    const first = stand(a, 'a', { onLeading: () => work.promise })
+    await world.advance(100)
+    const second = stand(process(), 'b', { onLeading: () => first.log.push('another leads') })
+    a.wire.cut()
+    await world.advance(SURELY_OVER_MS)
+    expect(first.log).toEqual(['expired', 'another leads'])
+    work.resolve()
+    for (const { stop } of [first, second]) stop()
+    await world.run(Promise.all([first.done, second.done]))
   })
 
   test('L20 a leader that can not renew stops before another can lead, and goes on afterwards', async () => {
