@@ -3,7 +3,7 @@ import { createRequire } from 'node:module'
 import { homedir, hostname, userInfo } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline/promises'
-import type { CliHost, StopSignal } from './host.ts'
+import type { CliHost } from './host.ts'
 import { alonce } from './program.ts'
 
 /** The command `alonce`. Only this file of the library uses the process's environment, streams and signals. */
@@ -21,7 +21,7 @@ const host: CliHost = {
   stateFolder: join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local/state'), 'alonce'),
   versions: { alonce: manifest.version, node: process.versions.node },
   onSignals: (signals, action) => {
-    const listen = (signal: NodeJS.Signals): void => action(signal as StopSignal)
+    const listen = (signal: NodeJS.Signals): void => action(signal as (typeof signals)[number])
     for (const signal of signals) process.on(signal, listen)
     return () => {
       for (const signal of signals) process.off(signal, listen)

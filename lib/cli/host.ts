@@ -13,7 +13,7 @@ export interface CliHost {
   readonly stateFolder: string
   readonly versions: { readonly alonce: string; readonly node: string }
   /** Calls `action` for each of these signals. @returns a function that removes the listeners */
-  onSignals(signals: readonly StopSignal[], action: (signal: StopSignal) => void): () => void
+  onSignals<S extends NodeJS.Signals>(signals: readonly S[], action: (signal: S) => void): () => void
 }
 
 export interface Output {

@@ -1,7 +1,8 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import { join } from 'node:path'
+import { readable } from '../check.ts'
 import { type AlonceError, isAlonceError } from '../errors.ts'
 import { LeaseEndedError } from '../lease/ended.ts'
 import { acquireLock } from '../lock/acquire.ts'
@@ -101,21 +102,53 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   const env = { ...session.host.env, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(lock.fence) }
   // Until the lock is released, a signal must not end this process: it goes to the command.
   const removeListeners = session.host.onSignals(STOP_SIGNALS, (signal) => child.stop(signal))
-  const child = new Child({ command, args, env, graceMs: options.grace, runtime: store.runtime })
-  const onLoss = (): void => {
-    session.refuse('LEASE_LOST', `${lock.signal.reason.message} Stopping the command.`)
-    child.stop('SIGTERM')
+  // Ctrl-Z would stop the renewals, and not the command.
+  const allowSuspending = session.host.onSignals(['SIGTSTP'], () => session.note('A job under a lock can’t be suspended.'))
+  // Two thirds of a lease are left when a renewal is due: one is for its retries, one for the command to stop.
+  const lastGraceMs = Math.min(options.grace, options.lease / 3)
+  const child = new Child({ command, args, env, graceMs: options.grace, lastGraceMs, runtime: store.runtime })
+  let wasCutShort = false
+  const cutShort = (why: string, signal: NodeJS.Signals): void => {
+    if (!wasCutShort) session.refuse('LEASE_LOST', `${why} Stopping the command.`)
+    wasCutShort = true
+    child.stop(signal)
   }
-  if (lock.signal.aborted) onLoss()
-  else lock.signal.addEventListener('abort', onLoss, { once: true })
+  const stopWatching = watchLease(lock, cutShort, { lastGraceMs, runtime: store.runtime })
   const status = await child.ended()
-  lock.signal.removeEventListener('abort', onLoss)
+  stopWatching()
   if (status === STATUS.notFound) session.refuse('USAGE', `The command ${command} was not found.`)
   if (status === STATUS.notExecutable) session.refuse('USAGE', `The command ${command} can't be executed.`)
-  const lost = wasLost(lock)
+  const lost = wasCutShort || wasLost(lock)
   await release(session, lock)
   removeListeners()
+  allowSuspending()
   return lost ? STATUS.lost : status
+}
+
+/** The grace lies before the end of the lease, not after it, when the next holder's command runs. @returns what ends the watch */
+function watchLease(
+  lock: Lock,
+  stop: (why: string, signal: NodeJS.Signals) => void,
+  { lastGraceMs, runtime }: Pick<ChildOptions, 'lastGraceMs' | 'runtime'>,
+): () => void {
+  let cancel: (() => void) | undefined
+  const look = (): void => {
+    const spareMs = lock.remainingMs() - lastGraceMs
+    if (spareMs > 0) cancel = runtime.timer.after(Math.ceil(spareMs), look)
+    else stop(`The lock "${lock.name}" could not be renewed, and its lease is about to end.`, 'SIGTERM')
+  }
+  const onLoss = (): void => {
+    cancel?.()
+    const { message, reason } = lock.signal.reason
+    stop(message, reason === 'expired' ? 'SIGKILL' : 'SIGTERM')
+  }
+  lock.signal.addEventListener('abort', onLoss)
+  if (lock.signal.aborted) onLoss()
+  else look()
+  return () => {
+    cancel?.()
+    lock.signal.removeEventListener('abort', onLoss)
+  }
 }
 
 async function release(session: Session, lock: Lock): Promise<void> {
@@ -143,11 +176,14 @@ export interface ChildOptions {
   readonly env: { readonly [name: string]: string | undefined }
   /** Time from the first signal to SIGKILL. */
   readonly graceMs: number
+  /** The same when the lock is no longer renewed. */
+  readonly lastGraceMs: number
   readonly runtime: Runtime
 }
 
 const WINDOWS = process.platform === 'win32'
 const POLL_MS = 50
+const LEFT_RUNNING_POLL_MS = 250
 
 /**
  * A command in its own process group, so that a signal also reaches the processes that it started. In its own group it can't read
@@ -164,7 +200,7 @@ class Child {
     this.#options = options
     const { command, args, env } = options
     // The guard must run before the command does.
-    this.#guard = WINDOWS ? undefined : startGuard(options.graceMs)
+    this.#guard = WINDOWS ? undefined : startGuard(options.lastGraceMs)
     this.#process = spawn(command, args, { stdio: 'inherit', env, detached: !WINDOWS, windowsHide: true })
     if (this.#process.pid === undefined) this.#guard?.stdin?.end()
     else this.#guard?.stdin?.write(`${this.#process.pid}\n`)
@@ -176,9 +212,11 @@ class Child {
     })
   }
 
-  /** Waits for the command, and if it was stopped, for its whole group. @returns the exit status */
+  /** Waits for the command, and for its whole group: what a script has started with `&` is part of the job. @returns the exit status */
   async ended(): Promise<number> {
     const status = await this.#ended
+    while (!WINDOWS && this.#stopping === undefined && this.#isAlive())
+      await sleep(this.#options.runtime.timer, LEFT_RUNNING_POLL_MS)
     await this.#stopping
     this.#guard?.stdin?.end('done\n')
     return status
@@ -194,13 +232,17 @@ class Child {
     const { runtime, graceMs } = this.#options
     const until = runtime.clock.monotonic() + graceMs
     this.#send(signal)
-    while (this.#send(0)) {
+    while (this.#isAlive()) {
       if (runtime.clock.monotonic() >= until) {
         this.#send('SIGKILL')
         break
       }
       await sleep(runtime.timer, POLL_MS)
     }
+  }
+
+  #isAlive(): boolean {
+    return this.#send(0) && !hasZombiesOnly(this.#process.pid)
   }
 
   /** Signals the whole group. @returns `false` if no process is left */
@@ -213,6 +255,17 @@ class Child {
       return false
     }
   }
+}
+
+/** In a container without an init, nobody reaps orphans, and their group takes signals for ever. The fields are those of proc_pid_stat(5). */
+function hasZombiesOnly(group: number | undefined): boolean {
+  const pids = readable(() => readdirSync('/proc'))?.filter((name) => /^\d+$/.test(name)) ?? []
+  const states = pids.flatMap((pid) => {
+    const stat = readable(() => readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? ''
+    const [state, , itsGroup] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+    return Number(itsGroup) === group ? [state] : []
+  })
+  return states.length > 0 && states.every((state) => state === 'Z')
 }
 
 /**

@@ -4,6 +4,7 @@ import { lockKey } from '../../lib/records/key.ts'
 import type { LockRecord } from '../../lib/records/record.ts'
 import { dynamodbMissing } from '../support/dynamodb-table.ts'
 import { type Cli, FENCE, heldFor, newCli, until } from './command-line.ts'
+import { gateway } from './gateway.ts'
 
 /**
  * With real processes and signals. The processes that a command starts share its standard output, so `ended()` waits for all of them.
@@ -111,9 +112,32 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect({ status, err }).toEqual({ status: 5, err: expect.stringContaining('Stopping the command.') })
   })
 
+  test('it keeps the lock for what the command has left running, and through Ctrl-Z', async () => {
+    const cli = await newCli()
+    const command = '(while kill -0 $$ 2>/dev/null; do sleep 0.05; done; echo left; sleep 60) & exit 7'
+    const running = cli.start('run', 'job', '--grace', '300ms', '--', 'sh', '-c', command)
+    await running.prints(/left/)
+    expect((await cli.run('run', 'job', '--', 'true')).status).toBe(3)
+    running.signal('SIGTSTP')
+    await running.prints(/can’t be suspended/)
+    running.signal('SIGTERM')
+    expect((await running.ended()).status).toBe(7)
+    expect((await stateOf(cli))?.holder).toBeUndefined()
+  })
+
+  test('L20 cut off from the store, it gives no grace beyond the lease: status 5', async () => {
+    const cli = await newCli()
+    const line = await gateway({})
+    cli.env['AWS_ENDPOINT_URL_DYNAMODB'] = line.endpoint
+    const running = cli.start('run', 'job', '--lease', '4s', '--grace', '1h', '--', 'sh', '-c', STUBBORN)
+    await running.prints(/up/)
+    line.close()
+    expect(await running.ended()).toMatchObject({ status: 5, err: expect.stringContaining('Stopping the command.') })
+  })
+
   test('L17 it renews the lock while the command runs', async () => {
     const cli = await newCli()
-    const running = cli.start('run', 'job', '--lease', '6s', '--', 'sh', '-c', 'echo up; sleep 7')
+    const running = cli.start('run', 'job', '--lease', '6s', '--grace', '0s', '--', 'sh', '-c', 'echo up; sleep 7')
     await running.prints(/up/)
     const first = (await stateOf(cli))?.holder?.expiresAtMs ?? 0
     await until(async () => ((await stateOf(cli))?.holder?.expiresAtMs ?? 0) > first + 1500)
@@ -123,7 +147,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
 
   test('L12 when it is killed, the command is stopped, and the lock is free after its lease', async () => {
     const cli = await newCli()
-    const killed = cli.start('run', 'job', '--lease', '4s', '--grace', '1s', '--', 'sh', '-c', STUBBORN)
+    const killed = cli.start('run', 'job', '--lease', '4s', '--grace', '1h', '--', 'sh', '-c', STUBBORN)
     await killed.prints(/up/)
     const before = await stateOf(cli)
     killed.signal('SIGKILL')
