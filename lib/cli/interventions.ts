@@ -1,6 +1,6 @@
 import { jsonCodec, storedValue } from '../idempotency/result-encoding.ts'
 import type { LockBreak, OnceForget, OnceSettle, OnceUnhold } from '../records/command.ts'
-import type { Fence, RecordKey, StoredResult } from '../records/record.ts'
+import type { AlonceRecord, Fence, RecordKey, StoredResult } from '../records/record.ts'
 import { printable, widthOf } from './format.ts'
 import { STATUS, UsageError } from './host.ts'
 import { lockKeyOf, lockNameOf } from './key-arguments.ts'
@@ -149,7 +149,9 @@ async function intervene(session: Session, intervention: Intervention, { key, op
   }
   const { store } = backend
   const decision = { key, owner: store.runtime.random.id(), fence: fence as Fence, reason, by }
-  const { outcome } = await backend.explained(store.execute(intervention.commandOf(decision)))
+  // An attempt that completes while the question is open keeps its fence.
+  const isAsShown = options.yes || isCompleted(await backend.read(key)) === isCompleted(record)
+  const outcome = isAsShown ? (await backend.explained(store.execute(intervention.commandOf(decision)))).outcome : 'unchanged'
   if (outcome === 'unchanged') {
     return session.nothing(
       `The record has changed since then, or does not have the fence ${fence}. Nothing was done. Check it with: alonce get ${key}`,
@@ -162,6 +164,8 @@ async function intervene(session: Session, intervention: Intervention, { key, op
   if (consequence !== undefined && !session.json) session.note(consequence)
   return STATUS.done
 }
+
+const isCompleted = (record: AlonceRecord | undefined): boolean => record?.kind === 'once' && record.status === 'completed'
 
 function checkAudit(
   { host }: Session,

@@ -4,10 +4,11 @@ import { dirname, join } from 'node:path'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import type { CliHost } from '../../lib/cli/host.ts'
 import { alonce } from '../../lib/cli/program.ts'
+import { onceKey } from '../../lib/idempotency/key.ts'
 import { acquireLock, type Lock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { dynamodbMissing } from '../support/dynamodb-table.ts'
-import { type Cli, heldFor, newCli, program, Running } from './command-line.ts'
+import { type Cli, completedFor, heldFor, newCli, program, Running, runningFor } from './command-line.ts'
 import { gateway } from './gateway.ts'
 
 const HOUR = 3_600_000
@@ -56,6 +57,15 @@ describe.skipIf(dynamodbMissing)('at a terminal', () => {
     const confirmed = terminal(cli, ' Yes ')
     expect(await confirmed.type('break', 'job', '--reason', 'hung')).toBe(0)
     expect(await cli.store.read(lockKey('job'))).toMatchObject({ intervention: { by: 'ann@desk', reason: 'hung' } })
+  })
+
+  test('a confirmation does not forget an operation that was completed after the question', async () => {
+    const cli = await newCli()
+    const key = onceKey('refund', { key: 'r-1' })
+    await cli.write(key, runningFor(-HOUR, { hold: true }))
+    const { type } = terminal(cli, () => cli.write(key, completedFor(HOUR)).then(() => 'y'))
+    expect(await type('forget', 'refund', 'r-1', '--reason', 'never arrived')).toBe(4)
+    expect(await cli.store.read(key)).toMatchObject({ status: 'completed' })
   })
 
   test('a confirmation does not break the lock of a holder that came after the question', async () => {
