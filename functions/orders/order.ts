@@ -18,11 +18,14 @@ export function parseOrder(body: string): Order {
   if (!matches(ID, orderId)) throw new TypeError('orderId must be 1 to 64 letters, digits, "-" or "_"')
   if (!matches(ID, merchantId)) throw new TypeError('merchantId must be 1 to 64 letters, digits, "-" or "_"')
   if (!isAmount(amountMinor)) throw new TypeError(`amountMinor must be a whole number from 1 to ${MAX_AMOUNT_MINOR}`)
-  if (!matches(DAY, day)) throw new TypeError('day must be written as 2026-11-24')
+  if (!isDay(day)) throw new TypeError('day must be written as 2026-11-24')
   return { orderId, merchantId, amountMinor, day }
 }
 
 const matches = (pattern: RegExp, value: unknown): value is string => typeof value === 'string' && pattern.test(value)
+
+/** An order of 2026-24-11 would be booked, and never settled. */
+const isDay = (value: unknown): value is string => matches(DAY, value) && new Date(value).toJSON()?.slice(0, 10) === value
 
 const isAmount = (value: unknown): value is number =>
   Number.isSafeInteger(value) && (value as number) >= 1 && (value as number) <= MAX_AMOUNT_MINOR

@@ -46,6 +46,12 @@ describe.skipIf(dynamodbMissing)('functions/orders', () => {
     handler = ordersHandler({ store, tableName: table.tableName, onRecordFailure })
   })
 
+  test.each(['2026-24-11', '2026-02-30'])('an order of %s, a day that no settlement has, is not booked', async (day) => {
+    expect(await handler(batch(message('m1', order({ day }))), context)).toEqual({
+      batchItemFailures: [{ itemIdentifier: 'm1' }],
+    })
+  })
+
   test('an order and its merchant’s balance are booked together', async () => {
     const sold = order({ day: '2026-01-01' })
     expect(await handler(batch(message('m1', sold)), context)).toEqual({ batchItemFailures: [] })
