@@ -284,10 +284,11 @@ export interface ReleasedAll {
 
 /**
  * Releases every lock that this process holds through `store`, each whatever happens to another. Never throws. For a
- * process that shuts down: the signals of the handles abort with `released`.
+ * process that shuts down: the signals of the handles abort with `released`. It does not wait for the code under them: let that
+ * end first.
  *
  * @example
- * process.once('SIGTERM', () => releaseAll(store).then(() => process.exit()))
+ * process.once('SIGTERM', () => server.close(() => releaseAll(store).then(() => process.exit())))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
   const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.release()))

@@ -1,4 +1,4 @@
-import { checkCall, checkWrappable } from '../check.ts'
+import { checkCall, checkWrappable, readable } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import { isStillRead } from '../lease/ended.ts'
 import type { LambdaContext } from '../lease/invocation.ts'
@@ -50,6 +50,13 @@ export type Entered =
   | { readonly as: 'skipped' }
   | { readonly as: 'unprotected' }
 
+/** The batch of a queue or a stream is never skipped: Lambda would take that for success, and its messages would be lost. */
+export function settingsFor<A extends readonly unknown[]>(event: unknown, settings: LockSettings<A>): LockSettings<A> {
+  if (settings.onHeld === 'reject') return settings
+  const source = readable(() => (event as { Records?: { eventSource?: string }[] }).Records?.[0]?.eventSource)
+  return /^aws:(sqs|kinesis|dynamodb)$/.test(source ?? '') ? { ...settings, onHeld: 'reject' } : settings
+}
+
 /** Takes the lock, and applies the user's choices where that can't be done. Every wrapper and middleware goes through here. */
 export async function enter<A extends readonly unknown[]>(
   settings: LockSettings<A>,
@@ -69,6 +76,7 @@ export async function enter<A extends readonly unknown[]>(
   } catch (error) {
     const isOver = requests[0].limit.isOver(readClock(settings.store.runtime.clock))
     if (isOver || settings.onStoreUnavailable === 'reject' || !isAlonceError(error, 'STORE_UNAVAILABLE') || error.key) throw error
+    settings.signal?.throwIfAborted()
     report(requests[0], 'run-unprotected', { code: error.code, reason: error.code })
     return { as: 'unprotected' }
   }

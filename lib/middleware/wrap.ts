@@ -3,7 +3,7 @@ import { runOnce } from '../idempotency/once.ts'
 import { type IdempotencyOptions, planOf } from '../idempotency/options.ts'
 import { findContext } from '../lease/invocation.ts'
 import { type LockOptions, lockSettings } from '../lock/options.ts'
-import { enter, type Rejecting, runUnder } from '../lock/with-lock.ts'
+import { enter, type Rejecting, runUnder, settingsFor } from '../lock/with-lock.ts'
 import type { KeyPart } from '../records/key.ts'
 
 /**
@@ -72,7 +72,7 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
     checkCall(...args)
     refuseCallback(fn, args)
     const part: KeyPart = typeof key === 'function' ? key.apply(this, args) : key
-    const entered = await enter(settings, part, findContext(args))
+    const entered = await enter(settingsFor(args[0], settings), part, findContext(args))
     return runUnder(entered, () => refuseLateCallback(fn.apply(this, args), args))
   }
   Object.defineProperty(locked, 'name', { value: fn.name, configurable: true })

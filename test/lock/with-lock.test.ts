@@ -15,6 +15,15 @@ function setUp() {
 }
 
 describe('withLock', () => {
+  test('a call that was called off during an outage does not run unprotected', async () => {
+    const { world, store, wire, onEvent } = setUp()
+    const off = new AbortController()
+    wire.cut()
+    const call = withLock({ store, key: 'k', onEvent, signal: off.signal, onStoreUnavailable: 'run-unprotected' }, () => 'ran')
+    off.abort(new Error('shutting down'))
+    await expect(world.run(call)).rejects.toThrow('shutting down')
+  })
+
   test('holds while the routine runs, returns its result, and costs two requests', async () => {
     const { memory, store, wire, events, onEvent } = setUp()
     const result = await withLock({ store, key: 'k', onEvent }, async (lock) => {

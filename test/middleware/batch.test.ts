@@ -1,6 +1,8 @@
-import { currentOperation, type Store } from 'alonce'
+import middy from '@middy/core'
+import { AlonceError, currentOperation, makeLocked, type Store, tryAcquireLock } from 'alonce'
 import { idempotentBatch, idempotentDynamoDBBatch, idempotentKinesisBatch, type RecordFailure } from 'alonce/batch'
 import { memoryStore } from 'alonce/memory'
+import { locked } from 'alonce/middy'
 import type { DynamoDBRecord, KinesisStreamRecord } from 'aws-lambda'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { type RecordOutcome, readingFirst, runInOrder } from '../../lib/middleware/batch/runner.ts'
@@ -266,6 +268,28 @@ test('a store that reads first can do whatever the store can do', async () => {
   const { capabilities, name } = readingFirst(store)
   expect({ capabilities, name }).toMatchObject({ capabilities: { reads: 1 }, name: 'counting' })
 })
+
+test('a record that is too busy to be read is no outage: its message does not run unprotected', async () => {
+  const store = memoryStore()
+  vi.spyOn(store, 'read').mockImplementation((key) => Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'Busy.', { key })))
+  let runs = 0
+  const handler = idempotentBatch(() => ++runs, { ...once(store), key: orderIdOf, onStoreUnavailable: 'run-unprotected' })
+  for (const receiveCount of [1, 2]) await handler({ Records: [message('o1', { receiveCount })] }, context)
+  expect(runs).toBe(1)
+})
+
+test.each(['aws:sqs', 'aws:kinesis', 'aws:dynamodb'])(
+  'a held lock does not skip a batch of %s, which would be lost',
+  async (eventSource) => {
+    const alone = { store: memoryStore(), key: 'ledger' }
+    await using _held = await tryAcquireLock(alone)
+    const skipping = { ...alone, waitMs: 0, onHeld: 'skip' } as const
+    const handler = async (_event: object) => undefined
+    const event = { Records: [{ eventSource }] }
+    await expect(makeLocked(handler, skipping)(event)).rejects.toMatchObject({ code: 'LOCK_HELD' })
+    await expect(middy(handler).use(locked(skipping))(event, context as never)).rejects.toMatchObject({ code: 'LOCK_HELD' })
+  },
+)
 
 function orderIdOf(record: { readonly body: string }): string {
   return (JSON.parse(record.body) as { id: string }).id

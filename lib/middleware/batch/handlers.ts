@@ -63,6 +63,8 @@ const sqs: Source<SqsRecord> = {
 
 /** What is used of a Kinesis record in Lambda's event. `KinesisStreamRecord` of `@types/aws-lambda` is one. */
 export interface KinesisRecord {
+  /** Shard and sequence number. */
+  readonly eventID?: string | undefined
   readonly kinesis: { readonly sequenceNumber: string; readonly partitionKey: string; readonly data: string }
 }
 

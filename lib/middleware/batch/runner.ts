@@ -286,6 +286,12 @@ async function read(store: Store, { key }: OnceBegin, options: SendOptions): Pro
     return record?.kind === 'once' ? record : undefined
   } catch (cause) {
     if (!isAlonceError(cause, 'STORE_UNAVAILABLE')) throw cause
-    throw new AlonceError('STORE_UNAVAILABLE', cause.message, { cause, retryAfterMs: cause.retryAfterMs, maybeApplied: false })
+    // With its `key`, which tells a busy record from an outage.
+    throw new AlonceError('STORE_UNAVAILABLE', cause.message, {
+      cause,
+      key: cause.key,
+      retryAfterMs: cause.retryAfterMs,
+      maybeApplied: false,
+    })
   }
 }
