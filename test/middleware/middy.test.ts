@@ -42,10 +42,9 @@ describe('middy’s conventions', () => {
   })
 
   test('the plugin brings no timeoutEarlyResponse of its own: middy’s is recognised as it is', () => {
-    expect(Object.keys(aloncePlugin())).toEqual(['executionMode', 'requestStart', 'beforeHandler', 'requestEnd'])
+    expect(Object.keys(aloncePlugin())).toEqual(['requestStart', 'beforeHandler', 'requestEnd'])
     expect(Object.keys(aloncePlugin({ timeoutEarlyInMillis: 0, timeoutEarlyResponse: () => 408 })).sort()).toEqual([
       'beforeHandler',
-      'executionMode',
       'requestEnd',
       'requestStart',
       'timeoutEarlyInMillis',
@@ -76,36 +75,6 @@ describe('middy’s conventions', () => {
       ['logger', true],
       ['idempotency', true],
     ])
-  })
-})
-
-describe('with the plugin, a replay passes the `after` of earlier middlewares', () => {
-  type Answered = { response: unknown }
-  const adding = (word: string) => ({
-    after: async (request: Answered) => {
-      request.response = `${request.response}, ${word}`
-    },
-  })
-  function chain(outer: object): () => Promise<unknown> {
-    const own = { store: memoryStore() }
-    let runs = 0
-    const handler = middy(aloncePlugin())
-      .use(adding('outermost'))
-      .use(locked({ ...alone, ...own }))
-      .use(outer)
-      .use(idempotent({ ...once, ...own }))
-      .use(adding('inner'))
-      .handler(async () => `declined ${++runs}`) as Callable
-    return () => handler({ id: 'p1' }, {}).catch((error: Error) => error.message)
-  }
-
-  test.each([
-    ['changes the response', adding('402'), 'declined 1, inner, 402, outermost'],
-    ['answers', { after: ({ response }: Answered) => `402 ${response}` }, '402 declined 1, inner'],
-    ['throws', { after: ({ response }: Answered) => Promise.reject(new Error(`no: ${response}`)) }, 'no: declined 1, inner'],
-  ])('I32 one that %s does so each time, and the lock is released', async (_what, outer, answer) => {
-    const call = chain(outer)
-    expect([await call(), await call(), await call()]).toEqual([answer, answer, answer])
   })
 })
 

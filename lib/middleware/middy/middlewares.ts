@@ -8,7 +8,7 @@ import { findContext } from '../../lease/invocation.ts'
 import type { HeldLock, Lock } from '../../lock/lock.ts'
 import { type LockOptions, lockSettings } from '../../lock/options.ts'
 import { enter, type Protected, settingsFor } from '../../lock/with-lock.ts'
-import { answerEarly, type Ending, endReturned, endThrown, expose, type MiddyRequest, registryOf, take } from './request.ts'
+import { answerEarly, type Ending, endReturned, endThrown, expose, type MiddyRequest, take } from './request.ts'
 
 export { aloncePlugin, type PluginConfig } from './plugin.ts'
 
@@ -27,8 +27,8 @@ type WithOperation = Request['context'] & { alonce: { operation: Operation } }
  * because the handler still runs. A `timeoutEarlyResponse` of your own goes into `aloncePlugin({ timeoutEarlyResponse })`:
  * without that, middy hides it, and its answer would be taken for the handler's.
  *
- * What is stored is the response as it is when this middleware's turn comes. With the plugin on middy 7, a replay passes the
- * `after` of the middlewares before it in the chain. Otherwise middy skips them: if one sets the status or hides fields, use `makeIdempotent`.
+ * What is stored is the response as it is when this middleware's turn comes. Middlewares before it in the chain change the first
+ * answer only: for a replay middy skips every `after`. If one of them sets the status or hides fields, use `makeIdempotent`.
  *
  * @throws AlonceError `CONFIG_INVALID` at once; each request rejects as a function of `makeIdempotent` does
  *
@@ -48,7 +48,7 @@ export function idempotent<TEvent = unknown>(
     const begun = await beginOperation(plan, { args: [request.event], context: request.context })
     switch (begun.kind) {
       case 'replay':
-        return (registryOf(request).replay ?? answerEarly)(request, begun.value, idempotentMiddlewareAfter)
+        return answerEarly(request, begun.value)
       case 'rethrow':
         throw begun.error
       case 'unprotected':

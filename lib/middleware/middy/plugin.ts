@@ -1,7 +1,6 @@
 import type middy from '@middy/core'
 import { callable } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
-import { replaying } from './execution-mode.ts'
 import { type Ending, endAll, isMiddysTimeout, isStillRunning, type MiddyRequest, registryOf, type Trace } from './request.ts'
 
 /** The second argument of middy, as the installed major knows it. */
@@ -14,10 +13,8 @@ const OURS = ['requestStart', 'beforeHandler', 'requestEnd', 'timeoutEarlyRespon
  * completed when the handler ran, fails with the error when it threw, and is given back when it was never called. Where that
  * can't be known it is left to its lease, and the event `completion-failed` tells.
  *
- * A configuration of your own goes in here, hooks, `timeoutEarlyResponse` and `executionMode` above all; other options may as well
- * be spread beside it. On middy 7 a replay passes the `after` of earlier middlewares.
- *
- * middy 6 calls `requestEnd` for answers only: there, what an `onError` that throws has skipped stays until its
+ * A configuration of your own goes in here, hooks and `timeoutEarlyResponse` above all; other options may as well be spread
+ * beside it. middy 6 calls `requestEnd` for answers only: there, what an `onError` that throws has skipped stays until its
  * lease ends. Nothing can change the response any more when `requestEnd` runs.
  *
  * @throws AlonceError `CONFIG_INVALID` when a hook is not a function
@@ -36,7 +33,6 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
     return turn
   }
   const hooks: PluginConfig = {
-    executionMode: replaying(config.executionMode),
     requestStart(request) {
       watches = typeof request === 'object'
       if (watches) watch(request as MiddyRequest, takeTurn)

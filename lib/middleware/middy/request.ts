@@ -12,9 +12,6 @@ export interface MiddyRequest {
   readonly internal: { readonly [name: string]: unknown }
 }
 
-/** A middleware's `before`, `after` or `onError`. */
-export type Hook = (request: MiddyRequest) => unknown
-
 /** How the code that something was taken for came to its end. */
 export type Ending =
   | { readonly as: 'returned'; readonly value: unknown }
@@ -52,8 +49,6 @@ interface Registry {
   readonly taken: Taken[]
   trace: Trace | undefined
   handles: Handles | undefined
-  /** Where the plugin knows the chain: answers with `value` as if `after` had just ended. */
-  replay?: (request: MiddyRequest, value: unknown, after: Hook) => Promise<void>
 }
 
 /**
