@@ -110,8 +110,9 @@ async function started(attempt: Attempt): Promise<CallDecision> {
 function identify(plan: Plan, { args, context: given }: CallInput): Call | undefined {
   const context = findContext(given ? [given] : args)
   const startedAt = readClock(plan.store.runtime.clock)
+  let key: Call['key'] | undefined
   try {
-    const key = onceKey(plan.operation, plan.scope ? { key: plan.key(args), scope: plan.scope(args) } : { key: plan.key(args) })
+    key = onceKey(plan.operation, plan.scope ? { key: plan.key(args), scope: plan.scope(args) } : { key: plan.key(args) })
     const fingerprint = plan.fingerprint && fingerprintOf(plan.fingerprint(args), plan.fingerprintVersion)
     const label = plan.label?.(args) ?? context?.awsRequestId
     const traceparent = plan.traceparent?.()
@@ -130,7 +131,7 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
   } catch (error) {
     if (!isAlonceError(error)) throw error
     const report = reporter(plan, `once/${escapePart(plan.operation)}/?`)
-    if (error.code === 'KEY_MISSING' && plan.onMissingKey === 'run-unprotected') {
+    if (!key && error.code === 'KEY_MISSING' && plan.onMissingKey === 'run-unprotected') {
       report('run-unprotected', { reason: 'missing-key', code: error.code })
       return undefined
     }

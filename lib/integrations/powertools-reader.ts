@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto'
 import { GetItemCommand } from '@aws-sdk/client-dynamodb'
 import { unmarshall } from '@aws-sdk/util-dynamodb'
-import { synchronous } from '../check.ts'
+import { refuseUnknown, synchronous } from '../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
 import { type LegacyOutcome, type LegacyRecords, unrejected } from '../idempotency/options.ts'
@@ -197,12 +197,13 @@ export interface AttributeNames {
 
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */
 function readerSettings<A extends readonly unknown[]>(options: PowertoolsReaderOptions<A>): ReaderSettings {
+  refuseUnknown(options, 'powertoolsReader', Object.keys(NAMES))
   const { tableName, client, clientConfig, runtime, requestTimeoutMs, totalTimeoutMs, maxAttempts } = options
   return {
     requests: dynamodbOptions({ tableName, client, clientConfig, runtime, requestTimeoutMs, totalTimeoutMs, maxAttempts }),
     keyPrefix: prefixOf(options.keyPrefix),
     hashFunction: hashFunctionOf(options.hashFunction ?? 'md5'),
-    payload: selection('payload', options.payload) ?? (([first]) => first),
+    payload: selection('payload', options.payload) ?? wholeEvent,
     validation: selection('validation', options.validation),
     untilMs: untilOf(options.until),
     address: addressing(options),
@@ -214,6 +215,35 @@ function readerSettings<A extends readonly unknown[]>(options: PowertoolsReaderO
       validation: options.validationKeyAttr ?? 'validation',
     },
   }
+}
+
+const NAMES: { readonly [name in keyof Required<PowertoolsReaderOptions>]: true } = {
+  tableName: true,
+  keyPrefix: true,
+  payload: true,
+  validation: true,
+  hashFunction: true,
+  until: true,
+  keyAttr: true,
+  sortKeyAttr: true,
+  staticPkValue: true,
+  statusAttr: true,
+  expiryAttr: true,
+  inProgressExpiryAttr: true,
+  dataAttr: true,
+  validationKeyAttr: true,
+  client: true,
+  clientConfig: true,
+  runtime: true,
+  requestTimeoutMs: true,
+  totalTimeoutMs: true,
+  maxAttempts: true,
+}
+
+/** `withIdempotency` has no arguments, and a `Request` shows nothing: no record would be found, and everything would run again. */
+function wholeEvent(args: readonly unknown[]): unknown {
+  if (args.length > 0 && !('bodyUsed' in Object(args[0]))) return args[0]
+  throw configInvalid('payload', 'is required where the first argument is not the event that Powertools was given.')
 }
 
 /** There is no default: with a wrong prefix no record would be found, and everything would run again. */

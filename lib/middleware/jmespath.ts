@@ -6,6 +6,9 @@ import type { KeyPart } from '../records/key.ts'
 type Searched = Parameters<typeof search>[1]
 
 const MAX_EXPRESSION_CHARS = 1024
+const LITERAL = /'[^']*'|`[^`]*`/g
+/** `['user', 'id']` is a list of two texts, where `["user", "id"]` selects two members. */
+const ONLY_TEXTS = /^[\s[]*'[\s[\],']*$/
 
 /**
  * A key function from a JMESPath expression over the first argument: the event, or a batch's record. Powertools' functions
@@ -35,6 +38,9 @@ export function jmespath(expression: string): (event: unknown) => KeyPart {
 function checkExpression(expression: unknown, find: (event: unknown) => unknown): void {
   if (typeof expression !== 'string' || expression.trim() === '' || expression.length > MAX_EXPRESSION_CHARS) {
     throw configInvalid('expression', `must be a JMESPath expression of 1 to ${MAX_EXPRESSION_CHARS} characters.`)
+  }
+  if (ONLY_TEXTS.test(expression.replace(LITERAL, "'"))) {
+    throw configInvalid('expression', 'is the same for every event. Write names of members without quotes, or in double ones.')
   }
   try {
     find({})

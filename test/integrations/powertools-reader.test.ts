@@ -274,11 +274,19 @@ describe('the reader’s options', () => {
     ['payload', { payload: async () => 'id' }],
     ['validation', { validation: 'cents' as never }],
     ['validation', { validation: async () => 5 }],
+    ['eventKeyJmesPath', { eventKeyJmesPath: 'id' } as object],
     ['until', { until: new Date(Number.NaN) }],
     ['staticPkValue', { sortKeyAttr: 'sk' }],
     ['sortKeyAttr', { sortKeyAttr: 'id', staticPkValue: 'x' }],
   ])('a wrong %s is refused at once', (option, wrong) => {
     expect(() => powertoolsReader({ ...usable, ...wrong })).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))
+  })
+
+  test.each([
+    ['withIdempotency', []],
+    ['fetchIdempotency', [new Request('http://shop/')]],
+  ])('"payload" is required with the arguments of %s: no old record would be found', async (_, args) => {
+    await expect(powertoolsReader(usable).find(args, {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })
   })
 
   test('an "until" that has passed is told at once: what the old table has may run again', () => {

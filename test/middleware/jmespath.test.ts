@@ -76,3 +76,25 @@ describe('a JMESPath key', () => {
     expect([await call('a'), await call('b'), await call('a')]).toEqual(['a', 'b', 'a'])
   })
 })
+
+test.each(["['user', 'productId']", "'paymentId'", '`"id"`'])('%s would make all calls one, and is refused', (expression) => {
+  expect(() => jmespath(expression)).toThrow(/the same for every event/)
+})
+
+test.each(['@', '*', '[0]', 'keys(@)', 'to_string(@)', 'to_string([0])', "['refund', id]", "tenant || 'ours'", "[0] || 'none'"])(
+  '%s is not',
+  (expression) => {
+    expect(() => jmespath(expression)).not.toThrow()
+  },
+)
+
+test('a call with a key does not run unprotected because its fingerprint misses something', async () => {
+  const charge = makeIdempotent(async (_: object) => 'charged', {
+    store: memoryStore(),
+    operation: 'charge',
+    key: jmespath('id'),
+    fingerprint: (order) => [jmespath('sum(items[].cents)')(order)],
+    onMissingKey: 'run-unprotected',
+  })
+  await expect(charge({ id: 'p1' })).rejects.toMatchObject({ code: 'KEY_MISSING' })
+})
