@@ -1,7 +1,7 @@
 import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { askHook } from '../events.ts'
-import { LeaseEndedError, type LeaseSignal } from '../lease/ended.ts'
+import { CUT_SHORT, LeaseEndedError, type LeaseSignal, runsAround } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
@@ -22,6 +22,9 @@ const SLOW_BYTES_PER_MS = 100
 /** Node makes an `AbortError` of a signal's reason, and clients wrap that in errors of their own. */
 const comesOfLeaseEnd = (error: unknown, depth = 8): boolean =>
   error instanceof LeaseEndedError || (depth > 0 && comesOfLeaseEnd((error as Error | undefined)?.cause, depth - 1))
+
+const isUnderAbortedSignal = (): boolean =>
+  [...runsAround('locks'), ...runsAround('operations')].some((run) => !run.isOver && (run.lock ?? run.operation)?.signal.aborted)
 
 type Completion = Replies['once.complete']['outcome']
 
@@ -44,6 +47,8 @@ export class Attempt {
   readonly claim: Claim
   /** For the code inside. */
   readonly handle: Operation
+  /** A signal has aborted while the function ran: its own, or that of a lock or an operation within it. */
+  isCutShort = false
   #checkpoints: Checkpoints | undefined
   #ended = false
   #transaction: Promise<TransactionOutcome> | undefined
@@ -101,7 +106,7 @@ export class Attempt {
   async complete(value: unknown, policy: ResultPolicy = this.#policyFor(value)): Promise<unknown> {
     if (this.#ended) return value
     this.#ended = true
-    const { end } = this.claim.lease
+    if (this.claim.lease.end) this.isCutShort = true
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const transacted = await this.#afterTransaction()
@@ -119,7 +124,7 @@ export class Attempt {
       if (ending === 'unknown') return value
     }
     if (policy === 'retry') {
-      if (!(end && this.#staysHeld())) await this.#abandon()
+      await this.#abandon()
       return value
     }
     const result = policy === 'unstorable' ? 'RESULT_NOT_SERIALIZABLE' : await this.#encoded(value)
@@ -144,7 +149,8 @@ export class Attempt {
   async fail(error: unknown): Promise<void> {
     if (this.#ended) return
     this.#ended = true
-    if ((this.claim.lease.end || readable(() => comesOfLeaseEnd(error))) && this.#staysHeld()) return
+    if (this.claim.lease.end || readable(() => comesOfLeaseEnd(error))) this.isCutShort = true
+    if (this.#staysHeld()) return
     const transacted = await this.#afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
@@ -155,7 +161,7 @@ export class Attempt {
 
   /** A signal of ours has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
   #staysHeld(): boolean {
-    if (!this.claim.call.plan.hold) return false
+    if (!this.claim.call.plan.hold || !(this.isCutShort || isUnderAbortedSignal())) return false
     this.claim.lease.finish('finished')
     this.claim.report('abandon-failed', { reason: 'unknown' })
     return true
@@ -268,10 +274,11 @@ export class Attempt {
     // Another attempt would take a step again that is still under way: a charge beside one that has failed.
     const isSettled = (await this.#checkpoints?.settle()) ?? true
     const timing = this.claim.startTiming()
-    if (!isSettled) return this.#report('abandon-failed', timing, { reason: 'still-running' })
+    if (isSettled && this.#staysHeld()) return
     const { plan, key, limit } = call
     lease.pause()
     try {
+      if (!isSettled) return this.#report('abandon-failed', timing, { reason: 'still-running' })
       const { startedAt } = timing
       const options = { sentAt: startedAt, timeoutMs: limit.requestMs(startedAt), ...timing.options }
       const { retainMs } = plan
@@ -331,6 +338,7 @@ class Handle implements OwnedOperation {
   readonly transact: OwnedOperation['transact']
   readonly complete: OwnedOperation['complete']
   readonly [LEASE]: Claim['lease']
+  readonly [CUT_SHORT]: () => void
 
   constructor(attempt: Attempt) {
     const { call, started, lease, owner } = attempt.claim
@@ -345,6 +353,9 @@ class Handle implements OwnedOperation {
     this.transact = (items, result) => attempt.transact(items, result)
     this.complete = (result, { within }) => attempt.completeWithin(within, result)
     this[LEASE] = lease
+    this[CUT_SHORT] = () => {
+      attempt.isCutShort = true
+    }
     Object.defineProperty(this, 'signal', SIGNAL)
   }
 }

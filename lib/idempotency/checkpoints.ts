@@ -12,6 +12,8 @@ import { jsonCodec, recall, storedValue } from './result-encoding.ts'
 const MAX_CHECKPOINTS = 32
 /** What every store must take. */
 const MAX_CHECKPOINT_BYTES = 262_144
+/** In place of a value that can't be stored. No codec has this name, so reading it fails. */
+const NO_VALUE = '?:'
 
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
@@ -23,6 +25,8 @@ export class Checkpoints {
   readonly #stored: Map<string, string>
   /** What this attempt is running, or has run and could not store. */
   readonly #own = new Map<string, Promise<unknown>>()
+  /** What the store has not taken. */
+  readonly #unsent = new Map<string, string>()
   #isOver = false
 
   constructor(claim: Claim) {
@@ -55,16 +59,20 @@ export class Checkpoints {
     return run
   }
 
-  /** Lets no other step begin, and waits for those under way. `false`: the lease was over first, and they may still be. */
+  /** Lets no other step begin, waits for those under way, and sends what is unsent. `false`: another attempt might repeat one. */
   async settle(): Promise<boolean> {
     this.#isOver = true
     if (this.#own.size > 0) await Promise.race([this.#claim.over, Promise.allSettled(this.#own.values())])
-    return this.#own.size === 0 || this.#claim.lease.end === undefined
+    await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))
+    return this.#own.size === 0 || (this.#unsent.size === 0 && this.#claim.lease.end === undefined)
   }
 
   /** What earlier attempts have left, as values. */
   async left(): Promise<{ readonly [name: string]: unknown }> {
-    const entries = [...this.#stored.keys()].map(async (name) => [name, await this.#read(name)] as const)
+    const entries = [...this.#stored].map(async ([name, text]) => [
+      name,
+      text === NO_VALUE ? undefined : await this.#decode(text),
+    ])
     return Object.fromEntries(await Promise.all(entries))
   }
 
@@ -83,34 +91,48 @@ export class Checkpoints {
    * event, and is no reason to fail and run it again.
    */
   async #save(name: string, value: unknown): Promise<string | undefined> {
-    const { call, lease, owner } = this.#claim
-    const { plan, key } = call
+    const { call, lease } = this.#claim
+    const { plan } = call
     const timing = this.#claim.startTiming()
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
-      const retainMs = plan.hold ? undefined : plan.retainMs
-      const command = { type: 'once.checkpoint', key, owner, name, value: text, retainMs } as const
-      const reply = await this.#claim.sendUntilAnswered(timing, (options) => plan.store.execute(command, options))
-      // A refusal that comes after the attempt's end is no news.
-      if (reply.outcome === 'lost' || reply.outcome === 'uncertain')
-        throw lease.isClosed ? lease.endedError() : lease.lose(reply.outcome)
+      const stored = await this.#send(name, text, timing)
       this.#report('checkpointed', timing)
-      const stored = reply.outcome === 'exists' ? reply.value : text
       this.#stored.set(name, stored)
       this.#own.delete(name)
       return stored === text ? undefined : stored
     } catch (error) {
+      if (isAlonceError(error) && error.code.startsWith('RESULT_') && plan.onUnstorable === 'hold')
+        await this.#send(name, NO_VALUE, timing).catch(() => undefined) // `settle` sends it again
       if (error instanceof InvariantError || lease.isClosed) throw error
       this.#report('checkpoint-failed', timing, error)
       return undefined
     }
   }
 
+  /** Resolves to the text that the record has now. */
+  async #send(name: string, text: string, timing: Timing): Promise<string> {
+    const { call, lease, owner } = this.#claim
+    const { plan, key } = call
+    const retainMs = plan.hold ? undefined : plan.retainMs
+    const command = { type: 'once.checkpoint', key, owner, name, value: text, retainMs } as const
+    const reply = await this.#claim
+      .sendUntilAnswered(timing, (options) => plan.store.execute(command, options))
+      .catch((error) => {
+        this.#unsent.set(name, text)
+        throw error
+      })
+    this.#unsent.delete(name)
+    // A refusal that comes after the attempt's end is no news.
+    if (reply.outcome === 'lost' || reply.outcome === 'uncertain')
+      throw lease.isClosed ? lease.endedError() : lease.lose(reply.outcome)
+    return reply.outcome === 'exists' ? reply.value : text
+  }
+
   async #decode(text: string): Promise<unknown> {
     const { plan, key } = this.#claim.call
     const recalled = await recall(storedOf(text), plan.codec, key).catch((cause: unknown) => {
-      const message =
-        'A checkpoint of an earlier attempt can’t be read. Nothing was run: read it with the codec that wrote it, or forget the record.'
+      const message = 'The step has run, but its value could not be stored, or needs another codec. It will not run again.'
       throw new AlonceError('RECORD_UNREADABLE', message, { key, cause })
     })
     return recalled.kind === 'replay' ? recalled.value : undefined

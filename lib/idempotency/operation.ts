@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { AlonceError } from '../errors.ts'
-import { type LeaseSignal, noteEnd, type Run, resultOf } from '../lease/ended.ts'
+import { type LeaseSignal, noteEnd, type Run, resultOf, runsAround } from '../lease/ended.ts'
 import type { InProgress } from '../records/command.ts'
 import { escapePart } from '../records/key.ts'
 import type { Fence, RecordKey } from '../records/record.ts'
@@ -35,7 +35,8 @@ export interface Operation {
    * A recovery point: runs `fn` and keeps its value under `name`, so that a later attempt at the same payload, after a crash or a
    * failure, gets the value and does not run it. What `fn` throws comes out, and is not kept. A value that can't be kept (larger
    * than 256 KiB, not serializable, the store is away) is reported by the event `checkpoint-failed`: `fn` has run, so its value is
-   * returned. At most 32 for an operation. An attempt that fails waits for those under way.
+   * returned. For one that is too large or not serializable a later attempt gets `RECORD_UNREADABLE` (`onUnstorable`).
+   * At most 32 for an operation. An attempt that fails waits for those under way.
    *
    * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `KEY_INVALID` for the name,
    * `CONFIG_INVALID` for too many, `HELD_BY_CALLER` within itself, `RECORD_UNREADABLE`
@@ -131,9 +132,7 @@ export function refuseOwnAttempt(
   exposed: OwnedOperation | undefined,
 ): void {
   const isOwn = (operation: OwnedOperation | undefined): boolean => owner !== undefined && operation?.owner === owner
-  let at = running().getStore()
-  while (at && !isOwn(at.operation)) at = at.outer
-  if (!at && !isOwn(exposed)) return
+  if (!runsAround('operations').some((run) => isOwn((run as Running).operation)) && !isOwn(exposed)) return
   const message =
     'This operation is called by its own code, and would wait for itself. Wrap it once, or give the inner one another "operation".'
   throw new AlonceError('HELD_BY_CALLER', message, { key, fence })

@@ -27,7 +27,7 @@ export async function reconcile(attempt: Attempt, decide: Reconcile): Promise<Ca
     await giveBack(call, { owner, unanswered: true })
     throw unresolved(call.key, { fence: started.fence, label: call.label })
   }
-  if ('result' in decision) return { kind: 'replay', value: await attempt.complete(decision.result) }
+  if ('result' in decision) return { kind: 'replay', value: await attempt.complete(decision.result, 'store') }
   await attempt.failForGood(decision.error)
   return { kind: 'rethrow', error: decision.error }
 }

@@ -1,3 +1,4 @@
+import type { AsyncLocalStorage } from 'node:async_hooks'
 import { readable, refuseGenerator } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { isPromise } from '../events.ts'
@@ -85,6 +86,25 @@ export function isStillRead(value: unknown): boolean {
 export interface Run {
   /** A queue in the process may start other code from here, as if it still belonged to this run. */
   isOver?: boolean
+  readonly outer: Run | undefined
+  readonly lock?: Signalling | undefined
+  readonly operation?: Signalling
+}
+
+/** Of an operation's handle: tells it that a lease within it has ended before its time. */
+export const CUT_SHORT: unique symbol = Symbol.for('alonce.cut') as never
+
+interface Signalling {
+  readonly signal: LeaseSignal
+  readonly [CUT_SHORT]?: () => void
+}
+
+/** Those that the calling code runs under, of every copy of this package. */
+export function runsAround(kind: 'locks' | 'operations'): Run[] {
+  const registry = globalThis as { [name: symbol]: AsyncLocalStorage<Run> | undefined }
+  const runs: Run[] = []
+  for (let at = registry[Symbol.for(`alonce.${kind}`)]?.getStore(); at; at = at.outer) runs.push(at)
+  return runs
 }
 
 export function noteEnd(run: Run, result: Promise<unknown>): void {

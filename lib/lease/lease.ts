@@ -4,7 +4,7 @@ import type { ClockReading } from '../records/time.ts'
 import { backOffMs } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
-import { type LeaseEnd, LeaseEndedError, type LeaseSignal, type LeaseSubject } from './ended.ts'
+import { CUT_SHORT, type LeaseEnd, LeaseEndedError, type LeaseSignal, type LeaseSubject, type Run, runsAround } from './ended.ts'
 import type { TimeLimit } from './invocation.ts'
 import { startTiming, type Timing } from './timing.ts'
 
@@ -17,6 +17,8 @@ export interface Held extends LeaseSubject {
   /** As the user gave it, or the default: each request asks for this much, or for what is left of the call's time. */
   readonly leaseMs: number
   readonly limit: TimeLimit
+  /** The one that a middleware has begun around it. */
+  readonly operation?: Run['operation']
   renew(leaseMs: number, options: SendOptions): Promise<Renewal>
   report(event: LeaseEvent, details: LeaseEventDetails): void
   /** Called once, before the signal aborts. */
@@ -59,6 +61,7 @@ const OVERDUE_MS = 900_000
 export class Lease {
   readonly #held: Held
   readonly #grantedAt: ClockReading
+  readonly #around = runsAround('operations')
   #expiresAtMs: number
   /** By the monotonic clock. */
   #renewAtMs: number
@@ -181,8 +184,14 @@ export class Lease {
     this.pause()
     this.#end = end
     if (end === 'expired') this.#reportLoss(end)
+    if (end !== 'released' && end !== 'finished') this.cutShort()
     this.#held.onEnd?.()
     if (!this.#isSilent) this.#controller?.abort(this.endedError())
+  }
+
+  /** Tells the operations around it: what their functions throw or return may show nothing of this signal. */
+  cutShort(): void {
+    for (const { operation } of [this.#held, ...this.#around]) operation?.[CUT_SHORT]?.()
   }
 
   /** The store has refused its owner, whatever had ended the lease before. */

@@ -137,6 +137,7 @@ export class LeasedLock implements HeldLock {
         limit: limit.within(timeoutMs, grant.answeredAt),
         renew: (ms, options) => store.execute({ type: 'lock.renew', key, owner, fence, leaseMs: ms, hint }, options),
         report: (event, details) => report(request, event, { fence, ...details }),
+        operation: request.operation,
         onEnd: () => untrack(store, this),
       },
       grant,
@@ -209,6 +210,10 @@ export class LeasedLock implements HeldLock {
     this.#lease.finish('deadline')
   }
 
+  cutShort(): void {
+    this.#lease.cutShort()
+  }
+
   silence(): void {
     this.#lease.silence()
   }
@@ -253,6 +258,7 @@ export class LeasedLock implements HeldLock {
 }
 
 interface Releasable {
+  cutShort?(): void
   release(): Promise<void>
 }
 
@@ -291,6 +297,7 @@ export interface ReleasedAll {
  * process.once('SIGTERM', () => server.close(() => releaseAll(store).then(() => process.exit())))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
+  for (const lock of heldThrough(store)) lock.cutShort?.()
   const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.release()))
   const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
   return { released: outcomes.length - failed.length, failed }

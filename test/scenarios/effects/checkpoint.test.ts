@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { AlonceError, type Codec, type Operation, type Store, withIdempotency } from 'alonce'
+import { AlonceError, type Codec, type CrashedAttempt, type Operation, type Store, withIdempotency } from 'alonce'
 import { describe, expect, test } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, type Stage, stage, work } from '../idempotency/stage.ts'
@@ -313,7 +313,50 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(await s.world.run(call)).toBe('done')
     expect(given).toBe(value)
     expect(a.named('checkpoint-failed')).toMatchObject([{ code }])
-    expect(sent(a, 'once.checkpoint')).toBe(0)
+  })
+
+  test.each([
+    ['hold', { error: { code: 'RECORD_UNREADABLE' } }],
+    ['retry', { value: 'charged again' }],
+  ] as const)('a value that can’t be stored, with onUnstorable %s: the next attempt gets %j', async (onUnstorable, expected) => {
+    const s = await stage(backend)
+    const given = { ...options(s.actor()), onUnstorable }
+    const response = new Response('charged')
+    const first = withIdempotency(given, async ({ checkpoint }) => {
+      await checkpoint('charge', () => response)
+      throw await checkpoint('charge', () => new Response('charged again'))
+    })
+    await expect(s.world.run(first)).rejects.toBe(response)
+    const next = withIdempotency(given, ({ checkpoint }) => checkpoint('charge', () => 'charged again'))
+    expect(await s.world.run(outcome(next))).toMatchObject(expected)
+  })
+
+  test('reconcile sees the name of a step whose value could not be stored', async () => {
+    const s = await stage(backend)
+    const [a, rest] = [s.actor(), work()]
+    const onCrash = { reconcile: ({ checkpoints }: CrashedAttempt) => ({ result: Object.keys(checkpoints) }) }
+    void outcome(withIdempotency({ ...options(a), onCrash }, ({ checkpoint }) => checkpoint('charge', () => 1n).then(rest.run)))
+    await s.world.run(rest.begun)
+    a.client.kill()
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(withIdempotency({ ...options(s.actor()), onCrash }, () => []))).toEqual(['charge'])
+  })
+
+  test.each([
+    [1, { value: 'charged' }],
+    [2, { error: { code: 'IN_PROGRESS' } }],
+  ])('the record is not given back without a checkpoint that the store has refused %i times', async (refusals, expected) => {
+    const s = await stage(backend)
+    const a = s.actor()
+    let sendings = 0
+    const execute: Store['execute'] = (command, given) =>
+      command.type === 'once.checkpoint' && ++sendings <= refusals
+        ? Promise.reject(new Error('as told'))
+        : a.store.execute(command, given)
+    await failing(s, { ...a, store: { ...a.store, execute } }, ({ checkpoint }) => checkpoint('charge', () => 'charged'))
+    expect(a.client.pendingTimers).toBe(0)
+    const next = withIdempotency(options(s.actor()), ({ checkpoint }) => checkpoint('charge', () => 'charged again'))
+    expect(await s.world.run(outcome(next))).toMatchObject(expected)
   })
 
   test('at most 32, and the 33rd does not run', async () => {

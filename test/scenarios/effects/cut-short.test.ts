@@ -1,6 +1,8 @@
 import { once } from 'node:events'
-import { currentOperation, type Operation, withIdempotency, withLock } from 'alonce'
+import middy from '@middy/core'
+import { currentOperation, type Operation, releaseAll, withIdempotency, withLock } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
+import { idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
@@ -53,6 +55,67 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     await s.world.run(outcome(withIdempotency(options, charge)))
     const second = withIdempotency(options, () => 'charged again')
     expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  type Step = (handle: Pick<Operation, 'signal'>) => Promise<unknown>
+  type Wrap = (step: Step) => Promise<unknown>
+  const declined = () => Promise.reject(new Error('declined'))
+
+  describe.each(['lock', 'operation'])('by another %s, of which its failure shows nothing', (kind) => {
+    const held = { error: { code: 'IN_PROGRESS' } }
+    test.each<[string, (once: Wrap, other: Wrap) => Promise<unknown>, object]>([
+      ['within it', (once, other) => once(() => other(untilAborted)), held],
+      ['within it, and swallowed', (once, other) => once(() => other(untilAborted).catch(() => false)), held],
+      ['around it', (once, other) => other((handle) => once(() => untilAborted(handle))), held],
+      [
+        'in a step that it waits for',
+        (once, other) =>
+          once(() => Promise.all([currentOperation().checkpoint('charge', () => other(untilAborted)), declined()])),
+        held,
+      ],
+      ['but not by one within it that ends in time', (once, other) => once(() => other(declined)), { value: 'ran' }],
+      ['nor by such a one around it', (once, other) => other(() => once(declined)), { value: 'ran' }],
+    ])('I45 %s', async (_, call, expected) => {
+      const s = await stage(backend)
+      const options = { ...base(s.actor()), onCrash: 'hold', storeWhen: Boolean } as const
+      const short = { store: options.store, key: 'account', timeoutMs: 500 }
+      const other: Wrap = (step) =>
+        kind === 'lock' ? withLock(short, step) : withIdempotency({ ...short, operation: 'other' }, step)
+      await s.world.run(outcome(call((step) => withIdempotency(options, step), other)))
+      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
+    })
+  })
+
+  test('I45 by releaseAll, which takes a lock within it away, stays held', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const { store } = options
+    const charge = () => withLock({ store, key: 'account' }, (lock) => Promise.all([untilAborted(lock), releaseAll(store)]))
+    await s.world.run(outcome(withIdempotency(options, charge)))
+    const second = withIdempotency(options, () => 'charged again')
+    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I45 by the middleware locked() behind idempotent() stays held', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const handler = middy({ timeoutEarlyInMillis: 0 })
+      .use(idempotent({ ...options, key: () => options.key }))
+      .use(locked({ store: options.store, key: 'account', timeoutMs: 500 }))
+      .handler((_, context) => untilAborted(context.alonce.lock))
+    await s.world.run(outcome(handler({}, s.lambda(30_000) as never)))
+    const second = withIdempotency(options, () => 'charged again')
+    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I52 what reconcile has found is stored, whatever storeWhen makes of it', async () => {
+    const s = await stage(backend)
+    const onCrash = { reconcile: () => ({ result: { id: 'ch_1' } }) }
+    const options = { ...base(s.actor()), timeoutMs: 500, onCrash, storeWhen: (result: { ok: boolean }) => result.ok }
+    await s.world.run(outcome(withIdempotency(options, untilAborted)))
+    await s.world.advance(LEASE + GRACE)
+    const again = () => s.world.run(withIdempotency(options, () => 'charged again'))
+    expect([await again(), await again()]).toEqual([{ id: 'ch_1' }, { id: 'ch_1' }])
   })
 
   test('I45 stays held though its handler makes a 500 of the error', async () => {
