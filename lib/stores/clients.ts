@@ -47,20 +47,36 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
   const found = await import('postgres').catch(ifMissing('postgres'))
   if (!found) return undefined
   const seconds = timeoutMs / 1000
-  const sql = found.default(url, {
-    max: MAX_CONNECTIONS,
-    // PgBouncer 1.18 loses the answers to pipelined requests.
-    max_pipeline: 1,
-    unref_sockets: true,
-    connect_timeout: seconds,
-    query_timeout: seconds,
-    cancel_timeout: seconds,
-    // Asks the server for its types before the first request: ours are all text.
-    fetch_types: false,
-    connection: { application_name: 'alonce' },
-    onnotice: () => undefined,
-  })
-  return { client: sql, close: () => sql.end({ timeout: seconds }) }
+  const connect = () =>
+    found.default(url, {
+      max: MAX_CONNECTIONS,
+      // PgBouncer 1.18 loses the answers to pipelined requests.
+      max_pipeline: 1,
+      unref_sockets: true,
+      connect_timeout: seconds,
+      // Asks the server for its types before the first request: ours are all text.
+      fetch_types: false,
+      connection: { application_name: 'alonce' },
+      onnotice: () => undefined,
+    })
+  let sql = connect()
+  let isClosed = false
+  const close = (): Promise<void> => {
+    isClosed = true
+    return sql.end({ timeout: seconds })
+  }
+  // Its own `query_timeout` cancels. A commit that waits for a synchronous replica then counts without it, and a failover forgets it.
+  const unsafe = (text: string, values: never[]): Promise<readonly unknown[]> => {
+    const asked = sql
+    const replace = (): void => {
+      if (isClosed || sql !== asked) return
+      asked.end({ timeout: seconds }).catch(() => undefined)
+      sql = connect()
+    }
+    return asked.unsafe(text, values).finally(systemRuntime.timer.after(timeoutMs, replace, 'background'))
+  }
+  const client = { unsafe, options: { max: MAX_CONNECTIONS } }
+  return { client, close }
 }
 
 /**

@@ -2,7 +2,17 @@ import { refuseUnknown, shortText } from '../check.ts'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { exactly } from '../records/time.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
-import { type ListRows, type NextRow, type Rows, type Seen, type Swapped, unanswered } from './rows/rows.ts'
+import {
+  LARGE_BODY,
+  type ListRows,
+  type NextRow,
+  type Rows,
+  type Seen,
+  type Swapped,
+  transactionOpen,
+  unanswered,
+  type Watcher,
+} from './rows/rows.ts'
 import type { Store } from './store.ts'
 
 export interface RedisOptions {
@@ -52,14 +62,20 @@ export function redisRows(options: RedisOptions): Rows {
 
 const LOOK = `local t = redis.call('TIME') local now = t[1] .. string.format('%03d', math.floor(t[2] / 1000))
 local r = redis.call('HMGET', KEYS[1], 'version', 'body', 'purgeAtMs')`
+/** In place of `applied`: nothing was written, and the row is to be fetched by itself. */
+const LARGE = 2
+const ROW = 'return {now, 0, r[1], r[2], r[3]}'
+const SMALL_ROW = `if r[2] and #r[2] > ${LARGE_BODY} then return {now, ${LARGE}} end ${ROW}`
 // A replica may be behind, and refuses a write even if there is nothing to delete.
-const LOAD = `${LOOK} redis.call('HDEL', KEYS[1], '') return {now, 0, r[1], r[2], r[3]}`
+const ON_PRIMARY = `${LOOK} redis.call('HDEL', KEYS[1], '')`
+const LOAD = `${ON_PRIMARY} ${SMALL_ROW}`
+const FETCH = `${ON_PRIMARY} ${ROW}`
 // HSET keeps the time at which the key would have expired before.
 const SWAP = `${LOOK} local version, next, body, purgeAtMs, untilMs = unpack(ARGV)
-if (r[1] or '') ~= version or tonumber(now) > tonumber(untilMs) then return {now, 0, r[1], r[2], r[3]} end
+if (r[1] or '') ~= version or tonumber(now) > tonumber(untilMs) then ${SMALL_ROW} end
 redis.call('HSET', KEYS[1], 'version', next, 'body', body, 'purgeAtMs', purgeAtMs)
 if purgeAtMs == '' then redis.call('PERSIST', KEYS[1]) else redis.call('PEXPIREAT', KEYS[1], purgeAtMs) end
-return {now, 1, next, body, purgeAtMs}`
+return {now, 1}`
 
 type Answer = readonly [now: unknown, applied: unknown, version: unknown, body: unknown, purgeAtMs: unknown]
 
@@ -77,10 +93,15 @@ class HashRows implements Rows {
   readonly name = 'redis'
   readonly #connection: Connection
   readonly #prefix: string
+  readonly #watchers: Watcher[] = []
 
   constructor(connection: Connection, prefix: string) {
     this.#connection = connection
     this.#prefix = prefix
+  }
+
+  watch(watcher: Watcher): void {
+    this.#watchers.push(watcher)
   }
 
   load(key: string): Promise<Seen> {
@@ -90,7 +111,7 @@ class HashRows implements Rows {
   async swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
     const before = this.#connection.sockets()
     const answer = await this.#run(SWAP, key, [version ?? '', next.version, next.body, next.purgeAtMs ?? '', next.untilMs])
-    if (answer.applied) return answer
+    if (answer.applied) return { ...answer, row: next }
     const after = this.#connection.sockets()
     const isSame = before.length === after.length && before.every((socket, index) => socket === after[index])
     return isSame ? answer : { ...answer, applied: 'unknown' }
@@ -113,7 +134,14 @@ class HashRows implements Rows {
 
   async #run(script: string, key: string, args: readonly (string | number)[]): Promise<Seen & { readonly applied: boolean }> {
     const answer = await this.#ask(({ evaluate }) => evaluate(script, this.#prefix + key, args.map(String)))
+    if (answer === 'QUEUED')
+      throw transactionOpen('client', 'whose DISCARD would drop the record. Give the store a client of its own.')
     const [now, applied, version, body, purgeAtMs] = answer as Answer
+    if (Number(applied) === LARGE) {
+      const rest = this.#run(FETCH, key, [])
+      for (const watcher of this.#watchers) watcher(rest)
+      return rest
+    }
     const row = version ? { version: Number(version), body: String(body), purgeAtMs: Number(purgeAtMs) || undefined } : undefined
     return { row, now: exactly(Number(now)), applied: Number(applied) === 1 }
   }
@@ -151,7 +179,8 @@ function connection(client: Ioredis | NodeRedis): Connection {
 function failure(cause: unknown): AlonceError {
   const message = cause instanceof Error ? cause.message : String(cause)
   if (/\b(NOAUTH|WRONGPASS|NOPERM)\b/.test(message)) return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
-  if (/DB index|SELECT is not allowed/.test(message)) return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
+  if (/DB index|SELECT is not allowed|unknown command|^MOVED /.test(message))
+    return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.
   return unanswered('redis', cause, !/^[A-Z]+ /.test(message))
 }

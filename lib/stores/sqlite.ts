@@ -9,6 +9,7 @@ import {
   type NextRow,
   type Row,
   type Rows,
+  refusedRow,
   type Seen,
   type Swapped,
   transactionOpen,
@@ -99,7 +100,7 @@ class FileRows implements SqliteRows {
   }
 
   load(key: string): Promise<Seen> {
-    return this.#transaction('BEGIN', ({ get }) => this.#look(get, key))
+    return this.#transaction('BEGIN', ({ get }) => this.#look(get, key)).catch(ifLocked(key))
   }
 
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
@@ -108,9 +109,7 @@ class FileRows implements SqliteRows {
       if (seen.row?.version !== version || seen.now.latest > next.untilMs) return { ...seen, applied: false }
       put.run(key, next.version, next.body, next.purgeAtMs ?? null)
       return { row: next, now: seen.now, applied: true }
-    }).catch((error: AlonceError) => {
-      throw isBusy(error.cause) ? locked(key, error) : error
-    })
+    }).catch(ifLocked(key))
   }
 
   purge(most: number): Promise<number> {
@@ -236,8 +235,10 @@ function failure(cause: unknown, maybeApplied: boolean): AlonceError {
 const SQLITE_BUSY = 5
 const isBusy = (cause: unknown): boolean => (((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff) === SQLITE_BUSY
 
-/** The key says that this is no outage. */
-const locked = (key: string, { cause, maybeApplied }: AlonceError): AlonceError =>
-  new AlonceError('STORE_UNAVAILABLE', 'A transaction has locked the file. Try again later.', { key, cause, maybeApplied })
+const ifLocked =
+  (key: string) =>
+  (error: AlonceError): never => {
+    throw isBusy(error.cause) ? refusedRow(key, error) : error
+  }
 
 const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

@@ -165,6 +165,17 @@ describe.skipIf(missing)('a server that is killed', () => {
   })
 })
 
+test.skipIf(missing)('a MULTI that is open on the client is a refusal that passes', async () => {
+  const client = quiet(new Redis(server.url))
+  await client.call('MULTI')
+  await expect(redisRows({ client }).load('k')).rejects.toMatchObject({ code: 'CONFIG_INVALID', retryAfterMs: 100 })
+})
+
+test.each(["ERR unknown command 'eval'", 'MOVED 3999 127.0.0.1:6381'])('%s is no outage', async (message) => {
+  const client = { sendCommand: () => Promise.reject(new Error(message)) }
+  await expect(redisRows({ client }).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
+})
+
 test('a wrong option is told at construction', () => {
   const client = { sendCommand: async () => undefined }
   expect(() => redisStore({ client: {} as never })).toThrow('client')

@@ -1,4 +1,7 @@
 import { acquireLock, withIdempotency, withLock } from 'alonce'
+import { postgresRows } from 'alonce/postgres'
+import { quorumStore } from 'alonce/quorum'
+import { redisRows } from 'alonce/redis'
 import { type Rows, rowStore } from 'alonce/rows'
 import { expect, test } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
@@ -74,4 +77,35 @@ test('I55 nor is a line that is full of callers of such a row, for them or for o
   const payments = [1, 2].map(() => withIdempotency({ ...options, operation: 'charge' }, () => ++ran.charges))
   await world.run(Promise.allSettled([...locks, ...payments]))
   expect(ran).toEqual({ holders: 0, charges: 1 })
+})
+
+const UNPROTECTED = { operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+
+test.each(['postgres', 'redis'])('I33 a large row of %s that fills the line is no outage, for a minute', async (name) => {
+  const world = new World()
+  let requests = 0
+  const onlyFirst = <A>(answer: A) => (requests++ === 0 ? Promise.resolve(answer) : new Promise<A>(() => undefined))
+  const query = (_: string, values: unknown[]) => onlyFirst([{ seen: `${world.now} large`, tag: values.at(-1) }])
+  const sendCommand = () => onlyFirst([world.now, 2])
+  const rows = name === 'redis' ? redisRows({ client: { sendCommand } }) : postgresRows({ client: { query } })
+  const store = rowStore(rows, { runtime: world.client() })
+  const charge = () => world.run(withIdempotency({ ...UNPROTECTED, store }, () => 'ran').catch(({ code }) => code))
+  expect([await charge(), await charge()]).toEqual(['STORE_UNAVAILABLE', 'STORE_UNAVAILABLE'])
+  await world.advance(60_000)
+  expect(await charge()).toBe('ran')
+})
+
+test('I33 a quorum’s key on which others always come first is no outage; a silent majority is', async () => {
+  const world = new World()
+  let isAway = false
+  const members = [...'abc'].map((name): Rows => {
+    const rows = new MemoryRows(() => world.now)
+    const load: Rows['load'] = (key) => (isAway && name !== 'a' ? new Promise(() => undefined) : rows.load(key))
+    return { name, load, swap: async (key) => ({ ...(await load(key)), applied: false }) }
+  })
+  const store = quorumStore(members, { runtime: world.client() })
+  const charge = () => world.run(withIdempotency({ ...UNPROTECTED, store }, () => 'ran').catch(({ code }) => code))
+  expect(await charge()).toBe('STORE_UNAVAILABLE')
+  isAway = true
+  expect(await charge()).toBe('ran')
 })

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { withIdempotency } from '../../lib/index.ts'
 import type { LockAcquire } from '../../lib/records/command.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { sleep } from '../../lib/runtime.ts'
@@ -150,4 +151,47 @@ test('a command ends within the time of its caller, though the database is away'
     await expect(world.run(store.execute(acquire(`${timeoutMs}`), { timeoutMs }))).rejects.toMatchObject({ maybeApplied: false })
     expect(world.now - since).toBeLessThanOrEqual(timeoutMs)
   }
+})
+
+test('V5 the database’s clock is set back: nobody takes over by the time that it told before', async () => {
+  const world = new World()
+  let backMs = 0
+  const store = rowStore(new MemoryRows(() => world.now - backMs), { runtime: world.client() })
+  await world.run(store.execute(acquire('a')))
+  backMs = 30_000
+  await world.advance(11_000)
+  expect(await world.run(store.execute(acquire('b')))).toMatchObject({ outcome: 'held' })
+})
+
+test('V1 tenants whose rows have the same key and version: a release of one frees nothing of the other', async () => {
+  const world = new World()
+  const [first, second] = [new MemoryRows(() => world.now), new MemoryRows(() => world.now)]
+  let rows = first
+  const chosen: Rows = { name: 'rows', followsCaller: true, load: (key) => rows.load(key), swap: (...swap) => rows.swap(...swap) }
+  const store = rowStore(chosen, { runtime: world.client() })
+  await world.run(store.execute(acquire('a')))
+  await world.advance(1)
+  await world.run(rowStore(second, { runtime: world.client() }).execute(acquire('b')))
+  await world.run(store.execute({ type: 'lock.release', key, owner: 'a' }))
+  expect(first.peek(key)?.version).toBe(second.peek(key)?.version)
+  rows = second
+  expect(await world.run(store.execute(acquire('c')))).toMatchObject({ outcome: 'held' })
+})
+
+test('I33 a database that takes no writes still replays: a duplicate does not run unprotected', async () => {
+  let isFull = false
+  const { world, store } = await setUp((rows) => ({
+    swap: (...swap) => (isFull ? Promise.reject(unanswered('rows', new Error('read-only'), false)) : rows.swap(...swap)),
+  }))
+  const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected' } as const
+  await world.run(withIdempotency(options, () => 'charged'))
+  isFull = true
+  expect(await world.run(withIdempotency(options, () => 'again'))).toBe('charged')
+})
+
+test('a row is in ASCII, which a database of any encoding takes', async () => {
+  const { world, rows, store } = await setUp()
+  await world.run(store.execute(acquire('a', { label: 'é€😀' })))
+  expect(rows.peek(key)?.body).toMatch(/^[ -~]+$/)
+  expect(await world.run(store.read(key))).toMatchObject({ holder: { label: 'é€😀' } })
 })

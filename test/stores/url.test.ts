@@ -115,6 +115,12 @@ test.skipIf(missing ?? serverMissing('pgbouncer'))(
   },
 )
 
+test.skipIf(missing)('postgres cancels nothing that is late: that would end a commit’s wait for its replica', async () => {
+  const { client, close } = (await withPostgres(serverUrl('postgres'), 200)) ?? notInstalled('PostgreSQL', 'postgres')
+  await expect(askOf(client)('SELECT pg_sleep(600)', [])).rejects.toMatchObject({ code: expect.stringMatching(/^CONNECT/) })
+  await close()
+})
+
 /** Passes on what goes to a server, until it falls silent for the connections that there are: nobody hears that they are gone. */
 async function silentNetwork(to: URL) {
   const pairs: (readonly [Socket, Socket])[] = []

@@ -1,6 +1,6 @@
 import { callable } from '../../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
-import { transactionOpen, unanswered } from '../rows/rows.ts'
+import { refusedRow, transactionOpen, unanswered } from '../rows/rows.ts'
 
 /**
  * A connection to PostgreSQL, or a pool of them: `Pool` or `Client` of `pg`, `sql` of `postgres`, or a PGlite. Statements have no names
@@ -56,6 +56,14 @@ function originalConnect(pool: object): unknown {
 export const takesBatches = (client: PostgresClient): boolean =>
   (isPool(client) && client.connect === originalConnect(client)) ||
   ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
+
+/** A wrapper may run our statements in its caller's transaction, as ORMs do, and so does a single connection of `postgres`. */
+export const hidesTransactions = (client: PostgresClient): boolean =>
+  !(
+    isPool(client) ||
+    takesBatches(client) ||
+    ['getTransactionStatus', 'isInTransaction', 'processID'].some((name) => name in client)
+  )
 
 /**
  * For records: each statement is a transaction of its own.
@@ -154,11 +162,15 @@ const UNDONE = /^(?!08|57P|58|40003)(?=.*\d)[0-9A-Z]{5}$/
 /** It was never sent. */
 const UNSENT = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|CONNECT_TIMEOUT|57P03)$/
 
-export function failure(cause: unknown): AlonceError {
+/** The server works, and minds this row: its data, its size, or others who are changing it. */
+const OF_THE_ROW = /^(22...|23...|54...|40001|40P01)$/
+
+export function failure(cause: unknown, key?: string): AlonceError {
   if (isAlonceError(cause)) return cause
   const { code: given, message } = cause as { readonly code?: unknown; readonly message?: unknown }
   const code = String(given)
   const lasting = LASTING.find(([states]) => states.test(code))
   if (lasting) return new AlonceError(lasting[1], `PostgreSQL refused the request: ${message}. ${lasting[2]}`, { cause })
-  return unanswered('PostgreSQL', cause, !(UNDONE.test(code) || UNSENT.test(code)))
+  const error = unanswered('PostgreSQL', cause, !(UNDONE.test(code) || UNSENT.test(code)))
+  return key !== undefined && OF_THE_ROW.test(code) ? refusedRow(key, error) : error
 }

@@ -1,7 +1,18 @@
 import { configInvalid, isAlonceError } from '../../errors.ts'
 import type { Interval } from '../../records/time.ts'
 import { systemDefer, systemRuntime } from '../../runtime.ts'
-import type { ListedRows, ListRows, NextRow, Row, Rows, RowsWithin, Seen, Swapped } from '../rows/rows.ts'
+import {
+  type ListedRows,
+  type ListRows,
+  type NextRow,
+  type Row,
+  type Rows,
+  type RowsWithin,
+  type Seen,
+  type Swapped,
+  unanswered,
+  type Watcher,
+} from '../rows/rows.ts'
 import { Batches } from './batches.ts'
 import {
   type Answer,
@@ -9,12 +20,13 @@ import {
   askOf,
   askWithin,
   failure,
+  hidesTransactions,
   notInTransaction,
   type PostgresClient,
   takesBatches,
   type Value,
 } from './client.ts'
-import { MAX_BATCHED_BODY, purgeSeconds, type Statements, seen, statements, type Write } from './sql.ts'
+import { isLarge, MAX_BATCHED_BODY, purgeSeconds, type Statements, seen, statements, type Write } from './sql.ts'
 
 export interface PostgresRowsOptions {
   readonly client: PostgresClient
@@ -37,6 +49,9 @@ interface Swap {
 
 class PostgresRows implements Rows {
   readonly name = 'postgres'
+  readonly followsCaller: boolean
+  readonly #hidesTransactions: boolean
+  readonly #watchers: Watcher[] = []
   readonly #ask: Ask
   readonly #sql: Statements
   readonly #batches: { readonly [kind in Write]: Batches<Swap, Answer | undefined> } | undefined
@@ -45,15 +60,27 @@ class PostgresRows implements Rows {
 
   constructor(client: PostgresClient, sql: Statements) {
     this.#ask = askOf(client)
+    this.followsCaller = !takesBatches(client)
+    this.#hidesTransactions = hidesTransactions(client)
     this.#sql = sql
     // Apart: an insert may have to wait, and must not keep the rows of updates locked meanwhile.
     const of = (kind: Write) => new Batches((swaps: readonly Swap[]) => this.#write(kind, swaps), systemDefer())
     this.#batches = takesBatches(client) ? { insert: of('insert'), update: of('update') } : undefined
   }
 
+  watch(watcher: Watcher): void {
+    this.#watchers.push(watcher)
+  }
+
   async load(key: string): Promise<Seen> {
-    const [answer] = await this.#all(this.#sql.load, [key])
-    return seen(answer)
+    const [answer] = await this.#all(this.#sql.load, [key], key)
+    return isLarge(answer) ? this.#fetch(key) : seen(answer)
+  }
+
+  async #fetch(key: string): Promise<Seen> {
+    const rest = this.#all(this.#sql.fetch, [key])
+    for (const watcher of this.#watchers) watcher(rest)
+    return seen((await rest)[0])
   }
 
   async swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
@@ -61,11 +88,22 @@ class PostgresRows implements Rows {
     if (version !== undefined) values.push(version)
     const kind = version === undefined ? 'insert' : 'update'
     const batches = next.body.length <= MAX_BATCHED_BODY ? this.#batches?.[kind] : undefined
-    const answer = (batches && (await batches.add({ key, values }))) ?? (await this.#all(this.#sql[kind], values))[0]
+    const answer = (batches && (await batches.add({ key, values }))) ?? (await this.#all(this.#sql[kind], values, key))[0]
+    if (isLarge(answer)) return { ...(await this.#fetch(key)), applied: false }
     const there = seen(answer, next)
-    if (there.row === next) return { now: there.now, row: next, applied: true }
+    if (there.row === next) {
+      if (this.#hidesTransactions) await this.#refuseUncommitted()
+      return { now: there.now, row: next, applied: true }
+    }
     // The answer shows the table as it was when the statement began, and a batch's has no large rows. Another look shows the rest.
     return { ...(there.row && there.row.version !== version ? there : await this.load(key)), applied: false }
+  }
+
+  /** The server tells of an open transaction only when that has written, and our write may have been its first. */
+  async #refuseUncommitted(): Promise<void> {
+    await this.load('').catch((error) => {
+      throw isAlonceError(error, 'CONFIG_INVALID') ? error : unanswered(this.name, error, true)
+    })
   }
 
   /** No answers: nothing was written, and each is to be sent alone. */
@@ -98,7 +136,7 @@ class PostgresRows implements Rows {
     return new PostgresTransaction(askWithin(client as PostgresClient), this.#sql, (text, values) => this.#all(text, values))
   }
 
-  async #all(text: string, values: Value[]): Promise<readonly Answer[]> {
+  async #all(text: string, values: Value[], key?: string): Promise<readonly Answer[]> {
     try {
       const tag = systemRuntime.random.id()
       const answers = await this.#ask(text, [...values, tag])
@@ -109,7 +147,7 @@ class PostgresRows implements Rows {
       return answers
     } catch (error) {
       this.#isFailing = true
-      throw failure(error)
+      throw failure(error, key)
     }
   }
 }

@@ -1,6 +1,6 @@
 import { configInvalid } from '../../errors.ts'
 import { exactly } from '../../records/time.ts'
-import { type Row, type Seen, unanswered } from '../rows/rows.ts'
+import { LARGE_BODY, type Row, type Seen, unanswered } from '../rows/rows.ts'
 import { type Answer, inTransaction } from './client.ts'
 
 /**
@@ -24,7 +24,20 @@ function quoted(table: string): string {
   throw configInvalid('table', 'must be a name of small letters, digits and "_", with its schema if it needs one: "app.alonce".')
 }
 
-type Name = 'load' | 'insert' | 'update' | 'purge' | 'list' | 'share' | 'lock' | 'write' | 'same' | 'level' | 'spoil' | 'ending'
+type Name =
+  | 'load'
+  | 'fetch'
+  | 'insert'
+  | 'update'
+  | 'purge'
+  | 'list'
+  | 'share'
+  | 'lock'
+  | 'write'
+  | 'same'
+  | 'level'
+  | 'spoil'
+  | 'ending'
 export type Write = 'insert' | 'update'
 export type Statements = { readonly [name in Name]: string } & { batch(kind: Write, count: number): string }
 
@@ -38,6 +51,8 @@ const SEEN = `concat_ws(' ', ${NOW_MS}, ${ROW}) AS seen`
 const REPLICA = 'replica'
 /** In place of a row: the connection has a transaction open that has written something. Whoever answers so has written nothing. */
 const OPEN = 'open'
+/** In place of a row: it is to be fetched by itself. */
+const LARGE = 'large'
 
 /** Outside of the caller's transactions, the last value of a statement names the request, and comes back with the answer. */
 const tag = (place: number): string => `$${place}::text AS tag`
@@ -48,21 +63,24 @@ const IS_FREE = '(SELECT id FROM writer) IS NULL'
 const answer = (isWritten: string, row: string): string =>
   `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN ${isWritten} THEN 'written' WHEN ${IS_FREE} THEN ${row} ELSE '${OPEN}' END) AS seen`
 
+const load = (row: string): string => `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
+  WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${row} ELSE '${OPEN}' END) AS seen, ${tag(2)}`
+
 /**
  * Nothing here waits for a transaction of somebody else's that has changed the row and is still open: the connection would be missing to
  * others meanwhile. What is locked is skipped, and a row that is there is not inserted against.
  */
 export function statements(name: string): Statements {
   const table = quoted(name)
-  const row = `(SELECT ${ROW} FROM ${table} r WHERE r.key = $1)`
+  const row = `(SELECT CASE WHEN octet_length(r.body) > ${LARGE_BODY} THEN '${LARGE}' ELSE ${ROW} END FROM ${table} r WHERE r.key = $1)`
   const isInTime = `${NOW_MS} <= $5::bigint`
   const outcome = answer('EXISTS (SELECT FROM done)', row)
   const locked = `SELECT ${SEEN}, pg_current_xact_id()::text AS id FROM ${table} r WHERE r.key = $1`
   const batches: { [kind in Write]: string[] } = { insert: [], update: [] }
   return {
     batch: (kind, count) => (batches[kind][count] ??= batch(table, kind, count)),
-    load: `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
-      WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${row} ELSE '${OPEN}' END) AS seen, ${tag(2)}`,
+    load: load(row),
+    fetch: load(`(SELECT ${ROW} FROM ${table} r WHERE r.key = $1)`),
     insert: `WITH ${WRITER}, done AS (
         INSERT INTO ${table} (key, version, body, purge_at) SELECT $1::text, $2::bigint, $3::text, to_timestamp($4::float8)
         WHERE ${IS_FREE} AND ${isInTime} AND NOT EXISTS (SELECT FROM ${table} WHERE key = $1)
@@ -122,6 +140,8 @@ function batch(table: string, kind: Write, count: number): string {
   return `WITH ${WRITER}, ${kind === 'insert' ? insert : update} ${answer('a.key IN (SELECT key FROM done)', row)},
     ${tag(count * types.length + 1)} FROM asked a ORDER BY n`
 }
+
+export const isLarge = (answer: Answer | undefined): boolean => answer?.['seen']?.split(' ', 2)[1] === LARGE
 
 /** `next`: the row that the statement was to write. It is the one in the answer if it was written. */
 export function seen(answer: Answer | undefined, next?: Row): Seen {

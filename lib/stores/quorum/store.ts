@@ -3,8 +3,17 @@ import { configInvalid } from '../../errors.ts'
 import { DAY_MS } from '../../records/time.ts'
 import { type Runtime, systemRuntime } from '../../runtime.ts'
 import { rowStore } from '../rows/row-store.ts'
-import { type ListedRows, type ListRows, MAX_LATE_MS, type Row, type Rows, type Seen, type Swapped } from '../rows/rows.ts'
-import { readClock, ServerClock } from '../server-clock.ts'
+import {
+  type ListedRows,
+  type ListRows,
+  MAX_LATE_MS,
+  type Row,
+  type Rows,
+  type Seen,
+  type Swapped,
+  type Watcher,
+} from '../rows/rows.ts'
+import { type Observation, readClock, ServerClock } from '../server-clock.ts'
 import type { Store } from '../store.ts'
 import { isFault } from './hear.ts'
 import { type Ages, Proposer, type Quorum } from './paxos.ts'
@@ -73,6 +82,7 @@ function watched(member: Rows): Rows {
     load: (key) => member.load(key).catch(tell),
     swap: (...swap) => member.swap(...swap).catch(tell),
     purge: async (most) => member.purge?.(most) ?? 0,
+    watch: (watcher) => member.watch?.(watcher),
     ...(member.list && { list: member.list.bind(member) }),
   }
 }
@@ -93,11 +103,21 @@ const HEAD_BYTES = 128
 /** A member that is away has nothing to tell. */
 const nobody = (): undefined => undefined
 
+/** It learns the time whenever a majority has answered. */
+class MajorityClock extends ServerClock {
+  readonly watchers: Watcher[] = []
+
+  override observe(observation: Observation): void {
+    super.observe(observation)
+    for (const watcher of this.watchers) watcher()
+  }
+}
+
 /** Each key has a register of its own. `ages` are parameters for the simulation, where days are seconds. */
 export class QuorumRows implements Rows {
   readonly name: string
   readonly maxBodyBytes: number
-  readonly #quorum: Quorum
+  readonly #quorum: Quorum & { readonly clock: MajorityClock }
   /** Who changed a key last may do so again in one round trip. */
   readonly #proposers = new Map<string, Proposer>()
 
@@ -107,7 +127,12 @@ export class QuorumRows implements Rows {
     this.name = `quorum of ${members.map(({ name }) => name).join(', ')}`
     // What a majority can hold.
     this.maxBodyBytes = (sizes[majority - 1] ?? 0) - HEAD_BYTES
-    this.#quorum = { ...options, name: this.name, members, majority, clock: new ServerClock(options.runtime.clock, 1) }
+    this.#quorum = { ...options, name: this.name, members, majority, clock: new MajorityClock(options.runtime.clock, 1) }
+  }
+
+  watch(watcher: Watcher): void {
+    this.#quorum.clock.watchers.push(watcher)
+    for (const member of this.#quorum.members) member.watch?.(watcher)
   }
 
   async load(key: string): Promise<Seen> {

@@ -33,6 +33,11 @@ export class ServerCall extends Call {
     this.#retryMs = retryMs
   }
 
+  /** A large answer has filled the line while this call waited. */
+  get hasMetDownload(): boolean {
+    return this.#excusableBytes < MAX_RESULT_BYTES
+  }
+
   /** Asks what changes nothing, until it is answered. @throws AlonceError */
   async query(kind: RequestKind, body: Uint8Array): Promise<Uint8Array> {
     for (;;) {

@@ -4,11 +4,13 @@ import type { Moment } from '../../records/time.ts'
 import type { Runtime } from '../../runtime.ts'
 import { Call } from '../call.ts'
 import type { ServerClock } from '../server-clock.ts'
-import { type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
+import type { Activity } from './activity.ts'
+import { LARGE_BODY, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
 
 export interface Connection {
   readonly rows: Rows
   readonly clock: ServerClock
+  readonly activity: Activity
   readonly runtime: Runtime
   readonly requestTimeoutMs: number
   readonly totalTimeoutMs: number
@@ -18,7 +20,6 @@ type Timed = Pick<Seen, 'now'>
 
 /** A timer that comes later than this was held up by the process itself. The answer may be there already. */
 const HELD_UP_MS = 100
-const LARGE_CHARS = 65_536
 /** The slowest line that large results are sent over: 4 Mbit/s. */
 const MIN_CHARS_PER_MS = 500
 
@@ -32,6 +33,8 @@ function codeOf(error: unknown): string {
 export class RowsCall {
   readonly #connection: Connection
   readonly #call: Call
+  readonly #key: string | undefined
+  readonly #mark: number
   #firstSentAtMs: number | undefined
   #sentAtMs = 0
   /** What a large row may take on a slow line. */
@@ -41,7 +44,9 @@ export class RowsCall {
   /** The last word: who asks again hears the same. */
   #failure: AlonceError | undefined
 
-  constructor(connection: Connection, options: SendOptions) {
+  constructor(connection: Connection, options: SendOptions, key?: string) {
+    this.#key = key
+    this.#mark = connection.activity.mark
     this.#connection = connection
     this.#call = new Call(connection.runtime, connection.totalTimeoutMs, options)
     this.#firstSentAtMs = options.firstSentAtMs
@@ -81,7 +86,8 @@ export class RowsCall {
   }
 
   async swap(key: string, version: number | undefined, next: Row): Promise<Swapped> {
-    if (this.#transferMs === 0 && next.body.length > LARGE_CHARS) {
+    const isFirstUpload = this.#transferMs === 0 && next.body.length > LARGE_BODY
+    if (isFirstUpload) {
       this.#transferMs = next.body.length / MIN_CHARS_PER_MS
       this.#call.extend(this.#transferMs)
     }
@@ -89,7 +95,9 @@ export class RowsCall {
       const { latest } = this.#connection.clock.read(this.#call.at)
       // A request that is answered in time is never too late, even if the clocks drift.
       const untilMs = Math.ceil(latest + this.#patienceMs + 2 * HELD_UP_MS)
-      const answer = await this.ask((rows) => rows.swap(key, version, { ...next, untilMs }))
+      const asked = this.ask((rows) => rows.swap(key, version, { ...next, untilMs }))
+      if (isFirstUpload && !this.#call.resent) this.#connection.activity.note(asked)
+      const answer = await asked
       if (answer.applied === 'unknown') this.#doubt()
       return answer
     } catch (error) {
@@ -122,7 +130,7 @@ export class RowsCall {
       : `Others kept changing the record in ${name}, or an open transaction has locked it. Try again later.`
     this.#failure ??= new AlonceError('STORE_UNAVAILABLE', message, {
       cause: this.#cause,
-      key: this.#contendedKey,
+      key: this.#connection.activity.isSeenSince(this.#mark) ? this.#key : this.#contendedKey,
       maybeApplied: this.#call.resent,
     })
     throw this.#failure

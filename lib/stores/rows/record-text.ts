@@ -10,9 +10,13 @@ export function rowOf(record: AlonceRecord): Row {
     version,
     purgeAtMs: purgeAtMs === undefined ? undefined : Math.ceil(purgeAtMs),
     // Overwritten, not left out: a copy of a whole object is several times faster than one of its rest.
-    body: JSON.stringify({ ...record, version: undefined, result, schema: SCHEMA }),
+    body: JSON.stringify({ ...record, version: undefined, result, schema: SCHEMA }).replace(BEYOND_ASCII, escaped),
   }
 }
+
+/** A database in LATIN1 would refuse a checkpoint with "€" in it, after its step has run. */
+const BEYOND_ASCII = /[\u0080-\uffff]/g
+const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 
 /** @throws AlonceError `STORE_SCHEMA`, `RECORD_UNREADABLE` */
 export function recordOf(row: Row | undefined, key: RecordKey): AlonceRecord | undefined {

@@ -7,7 +7,9 @@ import { backOffMs, type Runtime } from '../../runtime.ts'
 import { type CallOptions, callSettings } from '../call-options.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
+import { Activity } from './activity.ts'
 import { type Connection, RowsCall } from './call.ts'
+import { type Asker, hasEndedLease, LastSeen } from './last-seen.ts'
 import { Line } from './line.ts'
 import { recordOf, rowOf } from './record-text.ts'
 import type { Rows } from './rows.ts'
@@ -33,7 +35,6 @@ const MAX_CLOCK_AGE_MS = 60_000
 const MAX_RESULT_BYTES = 6 * 1024 * 1024
 /** What a record may have beside its result: checkpoints, a queue. */
 const MAX_HEAD_BYTES = 64 * 1024
-const MAX_REMEMBERED = 10_000
 /** One write in so many deletes as many old rows. An operation takes two writes and leaves one row, so this keeps up. */
 const PURGE_EVERY = 100
 const MAX_TRIES = 6
@@ -46,6 +47,12 @@ interface Known {
   readonly isFresh: boolean
 }
 
+/** If the swap was applied, the next one is refused, and told what is there. A database that takes no writes tells it only to who looks. */
+function afterFailure(known: Known | undefined, { type }: Command, error: unknown): Known | undefined {
+  const mustLook = OPENING.has(type) && isAlonceError(error) && error.maybeApplied === false
+  return known && !mustLook ? { ...known, isFresh: false } : undefined
+}
+
 class RowStore implements Store {
   readonly name: string
   readonly capabilities: Capabilities
@@ -54,8 +61,7 @@ class RowStore implements Store {
   readonly #connection: Connection
   readonly #turns: Turns
   readonly #line = new Line()
-  /** The records as this process saw them last: its next command most likely finds them so. Without results, which are large. */
-  readonly #seen = new Map<RecordKey, AlonceRecord>()
+  readonly #seen: LastSeen
 
   constructor(rows: Rows, options: RowStoreOptions) {
     const settings = callSettings(options)
@@ -66,7 +72,10 @@ class RowStore implements Store {
     this.name = rows.name
     this.capabilities = { minLeaseMs: 100, maxResultBytes: Math.min(MAX_RESULT_BYTES, maxResultBytes) }
     this.runtime = runtime
-    this.#connection = { rows, clock, ...settings }
+    const activity = new Activity(runtime.clock)
+    rows.watch?.((rest) => activity.note(rest))
+    this.#connection = { rows, clock, activity, ...settings }
+    this.#seen = new LastSeen(rows.followsCaller ?? false)
     this.#turns = new Turns(runtime.timer)
     if (rows.within) {
       const within = rows.within.bind(rows)
@@ -79,14 +88,14 @@ class RowStore implements Store {
   }
 
   async read(key: RecordKey, options: SendOptions = {}): Promise<AlonceRecord | undefined> {
-    const call = new RowsCall(this.#connection, options)
+    const call = new RowsCall(this.#connection, options, key)
     return this.#line.take(call, () => this.#read(key, call))
   }
 
   async #read(key: RecordKey, call: RowsCall): Promise<AlonceRecord | undefined> {
     for (let failures = 1; ; failures++) {
       try {
-        return await this.#look(key, call)
+        return await this.#look({ key }, call)
       } catch (error) {
         await this.#pause(call, error, failures)
       }
@@ -94,7 +103,7 @@ class RowStore implements Store {
   }
 
   execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
-    const call = new RowsCall(this.#connection, options)
+    const call = new RowsCall(this.#connection, options, command.key)
     const run = (stepAside?: () => void): Promise<Reply> =>
       this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call, stepAside))
     // What has begun goes first: its lease is running.
@@ -106,16 +115,16 @@ class RowStore implements Store {
     let known = this.#recall(command, call)
     for (let failures = 0, refusals = 0; ; ) {
       try {
-        known ??= { record: await this.#look(key, call), isFresh: true }
+        known ??= { record: await this.#look(command, call), isFresh: true }
         const { record, reply } = transition(known.record, command, call.moment())
         if (record && record !== known.record) {
           const answer = await call.swap(key, known.record?.version, rowOf(record))
           if (answer.applied === true) {
-            this.#remember(key, record)
+            this.#seen.remember(command, record)
             this.#purgeSeldom()
             return reply
           }
-          known = { record: this.#remember(key, recordOf(answer.row, key)), isFresh: true }
+          known = { record: this.#seen.remember(command, recordOf(answer.row, key)), isFresh: true }
           // In a crowd one wins each round. Who pauses lets the others finish, and must look again: what it knows is old by then.
           if (++refusals <= 2) continue
           stepAside?.()
@@ -123,36 +132,29 @@ class RowStore implements Store {
         } else if (known.isFresh) return extendedForGood(record, command) ?? reply
         known = undefined
       } catch (error) {
-        // If the swap was applied, the next one is refused, and told what is there.
-        known = known && { ...known, isFresh: false }
+        known = afterFailure(known, command, error)
         await this.#pause(call, error, ++failures)
       }
     }
   }
 
   /** What to begin with: `undefined`: nothing, look first. */
-  #recall({ key, type }: Command, { clockAgeMs }: RowsCall): Known | undefined {
-    const record = this.#seen.get(key)
-    const isKnown = record !== undefined || OPENING.has(type)
-    return isKnown && clockAgeMs <= MAX_CLOCK_AGE_MS ? { record, isFresh: false } : undefined
+  #recall(command: Command, call: RowsCall): Known | undefined {
+    const record = this.#seen.recall(command)
+    // That a lease has ended, only the database says: its clock may have been set back since it told the time.
+    const isKnown = record ? !hasEndedLease(record, call.moment().earliest) : OPENING.has(command.type)
+    return isKnown && call.clockAgeMs <= MAX_CLOCK_AGE_MS ? { record, isFresh: false } : undefined
   }
 
-  async #look(key: RecordKey, call: RowsCall): Promise<AlonceRecord | undefined> {
-    const { row } = await call.load(key)
-    return this.#remember(key, recordOf(row, key))
+  async #look(asker: Asker, call: RowsCall): Promise<AlonceRecord | undefined> {
+    const { row } = await call.load(asker.key)
+    return this.#seen.remember(asker, recordOf(row, asker.key))
   }
 
   /** @throws the error, if another try can't help or there is no time for one */
   async #pause(call: RowsCall, error: unknown, failures: number): Promise<void> {
     if (!isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
     await call.retryAfter(backOffMs(this.runtime.random, failures - 1, FAILURE_MS), error, failures >= MAX_TRIES)
-  }
-
-  #remember(key: RecordKey, record: AlonceRecord | undefined): AlonceRecord | undefined {
-    this.#seen.delete(key)
-    if (record && (record.kind === 'lock' || !record.result)) this.#seen.set(key, record)
-    if (this.#seen.size > MAX_REMEMBERED) this.#seen.delete(this.#seen.keys().next().value as RecordKey)
-    return record
   }
 
   #purgeSeldom(): void {

@@ -13,6 +13,8 @@ export interface Rows {
   readonly name: string
   /** The longest body that a row can have, in bytes. Default: whatever a record may need, about 8 MB. */
   readonly maxBodyBytes?: number | undefined
+  /** The client may choose its database by who calls it: what one caller has seen then says nothing to another. */
+  readonly followsCaller?: boolean | undefined
   load(key: string): Promise<Seen>
   /**
    * Writes `next` if the row still has this version (`undefined`: if there is no row), and the database's own clock is not past its
@@ -20,6 +22,8 @@ export interface Rows {
    * open transaction has locked may be refused as it is: the caller tries again later.
    */
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped>
+  /** Tells when the database has answered a part of a request. What times out then, or during the `rest`, has met no outage. */
+  watch?(watcher: Watcher): void
   /** Deletes at most so many rows whose time has come, and says how many. Left out where the database does that by itself. */
   purge?(most: number): Promise<number>
   /**
@@ -31,6 +35,11 @@ export interface Rows {
   /** All rows, page by page, in any order that lasts: for `alonce ls`. */
   list?(query: ListRows): Promise<ListedRows>
 }
+
+export type Watcher = (rest?: Promise<unknown>) => void
+
+/** A longer body may take a while. The database says that there is one before it sends it. */
+export const LARGE_BODY = 65_536
 
 export interface Row {
   /** Rises with every write of the key, and begins at the time in milliseconds: so it also rises across a purge. */
@@ -101,6 +110,10 @@ export const MAX_LATE_MS = 3_600_000
 /** For adapters. `maybeApplied`: whether the swap may have been applied. */
 export const unanswered = (name: string, cause: unknown, maybeApplied: boolean): AlonceError =>
   new AlonceError('STORE_UNAVAILABLE', `${name} did not serve the request. Try again later.`, { cause, maybeApplied })
+
+/** The key says that this is no outage. */
+export const refusedRow = (key: string, { message, cause, maybeApplied }: AlonceError): AlonceError =>
+  new AlonceError('STORE_UNAVAILABLE', message, { key, cause, maybeApplied })
 
 /** The caller has a transaction open on the store's connection. A mistake, but one that passes: a completion must be sent again. */
 export const transactionOpen = (option: string, problem: string): AlonceError =>

@@ -119,12 +119,13 @@ test('a client that chooses the database by its caller gets each write from that
   const tenant = new AsyncLocalStorage<string>()
   const sent: string[] = []
   const query = async (_text: string, [key, ...rest]: unknown[]) => {
-    sent.push(`${key} by ${tenant.getStore()}`)
+    if (key !== '') sent.push(`${key} by ${tenant.getStore()}`)
     return [{ seen: '1 written', tag: rest.at(-1) }]
   }
   const rows = postgresRows({ client: { query } })
   await Promise.all([...'ab'].flatMap((name) => tenant.run(name, () => insert(rows, name))))
   expect(sent).toEqual(['a by a', 'b by b'])
+  expect(rows.followsCaller).toBe(true)
 })
 
 test.skipIf(serverMissing('postgres'))('I22 so does a pool whose connect() chooses the tenant’s schema', async () => {

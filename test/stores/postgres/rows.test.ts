@@ -203,10 +203,26 @@ else
       await sql.end()
     })
 
+    test('so is the first write in a transaction that a wrapper hides', async () => {
+      const { name } = await open()
+      const connection = await pool.connect()
+      const rows = postgresRows({ client: { query: (text, values) => connection.query(text, values) }, table: name })
+      await connection.query('BEGIN')
+      const written = rows.swap('k', undefined, { ...row(1), untilMs: EVER }).finally(() => connection.release(true))
+      await expect(written).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
+    })
+
+    test('a row that the server minds is no outage', async () => {
+      const rows = postgresRows({ client: pool, table: (await open()).name })
+      await expect(rows.swap('k', undefined, { ...row(1), body: '\0', untilMs: EVER })).rejects.toMatchObject({ key: 'k' })
+    })
+
     test('V1 the answer to another request, as a pooler may hand it to a client that pipelines, is no answer', async () => {
       const { name } = await open()
       let first: Promise<pg.QueryResult> | undefined
-      const rows = postgresRows({ client: { query: (text, values) => (first ??= pool.query(text, values)) }, table: name })
+      const query = (text: string, values: unknown[]) => (first ??= pool.query(text, values))
+      const client = { query, isInTransaction: () => false }
+      const rows = postgresRows({ client, table: name })
       const swap = (version?: number) => rows.swap('k', version, { ...row(1), untilMs: EVER })
       expect(await swap()).toMatchObject({ applied: true })
       for (const request of [swap, () => swap(7), () => rows.load('k')])

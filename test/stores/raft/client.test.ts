@@ -1,0 +1,30 @@
+import { expect, test } from 'vitest'
+import { withIdempotency } from '../../../lib/index.ts'
+import { exactly } from '../../../lib/records/time.ts'
+import { callSettings } from '../../../lib/stores/call-options.ts'
+import { RaftClient } from '../../../lib/stores/raft/client.ts'
+import { type Link, NO_BODY } from '../../../lib/stores/raft/protocol.ts'
+import { World } from '../../support/world.ts'
+
+test.each([
+  ['sending slowly', 'STORE_UNAVAILABLE'],
+  ['silent', 'ran'],
+])('I33 run-unprotected, and the leader is %s: %s', async (state, expected) => {
+  const world = new World()
+  const link: Link = {
+    name: 'server',
+    heard: 0,
+    get downloadedBytes() {
+      return state === 'sending slowly' ? world.now : 0
+    },
+    send: (kind, _body, done) => {
+      const answer = { outcome: 'done', time: exactly(world.now), body: NO_BODY } as const
+      if (kind === 'read') queueMicrotask(() => done(answer))
+      return () => true
+    },
+    reset: () => undefined,
+  }
+  const store = new RaftClient({ ...callSettings({ runtime: world.client() }), link })
+  const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe(expected)
+})
