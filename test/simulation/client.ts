@@ -126,9 +126,10 @@ export class Client {
     scheduler.after(this.#random.fraction() ** 2 * 600, () => haunted.call((node) => node.submit(request, () => undefined)))
   }
 
-  read(key: RecordKey, done: (isRead: boolean) => void): void {
+  /** `strays`: how often it asks any member, and not the one that it takes for the leader. */
+  read(key: RecordKey, done: (isRead: boolean) => void, strays = 0.3): void {
     const { scheduler, hosts, history, invariants, log } = this.#world
-    const host = this.#random.happens(0.3) ? this.#random.pick(hosts()) : this.#host
+    const host = this.#random.happens(strays) ? this.#random.pick(hosts()) : this.#host
     const [sent, committed] = [readClock(this.#clock), invariants.highest]
     let isOver = false
     const end = (outcome?: ReadOutcome): void => {

@@ -29,6 +29,10 @@ describe('simulated worlds', () => {
     expect((await runWorld({ seed })).problem).toBeUndefined()
   })
 
+  test('seed 76254: one member serves among six that are no members', async () => {
+    expect((await runWorld({ seed: 76_254 })).problem).toBeUndefined()
+  })
+
   test('no violation with the first seeds, and with others that change with every commit', async () => {
     const events = { seeds: 0, elections: 0, operations: 0, installed: 0, dead: 0 }
     for (const seed of [...from(1), ...from(seedOfCommit())]) {

@@ -149,7 +149,8 @@ export class Workload {
   untilServed(client: Client, [kind, number]: Parameters<typeof keyOf>, done: () => void): void {
     const { scheduler } = this.#world
     const [key, since] = [keyOf(kind, number), scheduler.now]
-    const read = (): void => client.read(key, (isRead) => (isRead ? done() : scheduler.after(20, read)))
+    // It stays with the member that has just served it: a limit of time must not depend on the luck of a search.
+    const read = (): void => client.read(key, (isRead) => (isRead ? done() : scheduler.after(20, read)), 0)
     const ask = (): void => (kind === 'lock' ? this.#acquire(client, key, next) : this.#begin(client, key, next))
     const next: Done = (reply) => {
       const waitedMs = Math.round(scheduler.now - since)
