@@ -2,7 +2,9 @@ import { expect, test } from 'vitest'
 import { withIdempotency } from '../../lib/index.ts'
 import type { LockAcquire } from '../../lib/records/command.ts'
 import { lockKey } from '../../lib/records/key.ts'
+import type { AlonceRecord } from '../../lib/records/record.ts'
 import { sleep } from '../../lib/runtime.ts'
+import { LastSeen } from '../../lib/stores/rows/last-seen.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
@@ -176,6 +178,13 @@ test('V1 tenants whose rows have the same key and version: a release of one free
   expect(first.peek(key)?.version).toBe(second.peek(key)?.version)
   rows = second
   expect(await world.run(store.execute(acquire('c')))).toMatchObject({ outcome: 'held' })
+})
+
+test('where tenants are kept apart, a duplicate leaves no copy of the running operation in memory', () => {
+  const seen = new LastSeen(true)
+  const record = { kind: 'once', owner: 'a' } as AlonceRecord
+  for (const owner of 'ab') seen.remember({ key, owner }, record)
+  expect([...'ab'].map((owner) => seen.recall({ key, owner }))).toEqual([record, undefined])
 })
 
 test('I33 a database that takes no writes still replays: a duplicate does not run unprotected', async () => {

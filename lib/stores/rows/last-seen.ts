@@ -22,7 +22,9 @@ export class LastSeen {
   remember(asker: Asker, record: AlonceRecord | undefined): AlonceRecord | undefined {
     const name = this.#nameOf(asker)
     this.#records.delete(name)
-    if (record && (record.kind === 'lock' || !record.result)) this.#records.set(name, record)
+    // Each refused duplicate would leave a copy of the checkpoints.
+    const isOfOther = this.#isByOwner && record?.kind === 'once' && record.owner !== asker.owner
+    if (record && !isOfOther && (record.kind === 'lock' || !record.result)) this.#records.set(name, record)
     if (this.#records.size > MAX_REMEMBERED) this.#records.delete(this.#records.keys().next().value as string)
     return record
   }
