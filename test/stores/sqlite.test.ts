@@ -39,6 +39,16 @@ test('I33 a file that another’s transaction has locked is no outage: a duplica
   database.close()
 })
 
+test('I33 nor is a file that is locked against reading', async () => {
+  const path = join(folder, 'exclusive.db')
+  const [rows, other] = [sqliteRows({ path }), new DatabaseSync(path)]
+  other.exec('BEGIN EXCLUSIVE')
+  await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key: 'k' })
+  other.close()
+  expect(await rows.load('k')).toMatchObject({ row: undefined })
+  rows.close()
+})
+
 describe('rows', () => {
   const rows = sqliteRows({ path: join(folder, 'rows.db') })
   afterAll(() => rows.close())
