@@ -162,8 +162,8 @@ const UNDONE = /^(?!08|57P|58|40003)(?=.*\d)[0-9A-Z]{5}$/
 /** It was never sent. */
 const UNSENT = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|CONNECT_TIMEOUT|57P03)$/
 
-/** The server works, and minds this row: its data, its size, or others who are changing it. */
-const OF_THE_ROW = /^(22...|23...|54...|40001|40P01)$/
+/** The server works, and minds this row: its data, its size, or others who are changing it. Or a failed transaction is still open. */
+const OF_THE_ROW = /^(22...|23...|25P02|54...|40001|40P01)$/
 
 export function failure(cause: unknown, key?: string): AlonceError {
   if (isAlonceError(cause)) return cause

@@ -21,12 +21,13 @@ import {
   askWithin,
   failure,
   hidesTransactions,
+  inTransaction,
   notInTransaction,
   type PostgresClient,
   takesBatches,
   type Value,
 } from './client.ts'
-import { isLarge, MAX_BATCHED_BODY, purgeSeconds, type Statements, seen, statements, type Write } from './sql.ts'
+import { isLarge, MAX_BATCHED_BODY, purgeSeconds, type Statements, seen, statements, type Write, writerOf } from './sql.ts'
 
 export interface PostgresRowsOptions {
   readonly client: PostgresClient
@@ -92,18 +93,19 @@ class PostgresRows implements Rows {
     if (isLarge(answer)) return { ...(await this.#fetch(key)), applied: false }
     const there = seen(answer, next)
     if (there.row === next) {
-      if (this.#hidesTransactions) await this.#refuseUncommitted()
+      if (this.#hidesTransactions) await this.#refuseUncommitted(writerOf(answer))
       return { now: there.now, row: next, applied: true }
     }
     // The answer shows the table as it was when the statement began, and a batch's has no large rows. Another look shows the rest.
     return { ...(there.row && there.row.version !== version ? there : await this.load(key)), applied: false }
   }
 
-  /** The server tells of an open transaction only when that has written, and our write may have been its first. */
-  async #refuseUncommitted(): Promise<void> {
-    await this.load('').catch((error) => {
-      throw isAlonceError(error, 'CONFIG_INVALID') ? error : unanswered(this.name, error, true)
+  /** Our write may have been the first of an open transaction. By now that may have ended, or another begun: so we ask by its number. */
+  async #refuseUncommitted(writer: string): Promise<void> {
+    const [ending] = await this.#all(this.#sql.ending, [writer, writer]).catch((error) => {
+      throw unanswered(this.name, error, true)
     })
+    if (ending?.['whole'] !== 'committed') throw inTransaction()
   }
 
   /** No answers: nothing was written, and each is to be sent alone. */

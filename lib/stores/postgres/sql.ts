@@ -60,8 +60,9 @@ const tag = (place: number): string => `$${place}::text AS tag`
 // Asked before our own write begins: that gives the transaction a number, too.
 const WRITER = 'writer AS MATERIALIZED (SELECT pg_current_xact_id_if_assigned() AS id)'
 const IS_FREE = '(SELECT id FROM writer) IS NULL'
+const WRITTEN = `concat('written ', pg_current_xact_id_if_assigned())`
 const answer = (isWritten: string, row: string): string =>
-  `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN ${isWritten} THEN 'written' WHEN ${IS_FREE} THEN ${row} ELSE '${OPEN}' END) AS seen`
+  `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN ${isWritten} THEN ${WRITTEN} WHEN ${IS_FREE} THEN ${row} ELSE '${OPEN}' END) AS seen`
 
 const load = (row: string): string => `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
   WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${row} ELSE '${OPEN}' END) AS seen, ${tag(2)}`
@@ -142,6 +143,9 @@ function batch(table: string, kind: Write, count: number): string {
 }
 
 export const isLarge = (answer: Answer | undefined): boolean => answer?.['seen']?.split(' ', 2)[1] === LARGE
+
+/** The number of the transaction in which the row was written. */
+export const writerOf = (answer: Answer | undefined): string => answer?.['seen']?.split(' ', 3)[2] ?? ''
 
 /** `next`: the row that the statement was to write. It is the one in the answer if it was written. */
 export function seen(answer: Answer | undefined, next?: Row): Seen {

@@ -212,6 +212,28 @@ else
       await expect(written).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
     })
 
+    test.each([
+      ['BEGIN', 'ROLLBACK', { code: 'CONFIG_INVALID' }],
+      ['BEGIN', 'COMMIT', { applied: true }],
+      ['SELECT', 'BEGIN; CREATE TEMP TABLE x ()', { applied: true }],
+    ])('V1 a wrapper’s write between another’s %s and %s counts only if it was committed', async (before, after, expected) => {
+      const { name } = await open()
+      const connection = await pool.connect()
+      const others = [before, after]
+      const query = (text: string, values: unknown[]) =>
+        connection.query(others.shift() ?? '').then(() => connection.query(text, values))
+      const written = postgresRows({ client: { query }, table: name }).swap('k', undefined, { ...row(1), untilMs: EVER })
+      expect(await written.catch((error) => error).finally(() => connection.release(true))).toMatchObject(expected)
+    })
+
+    test('I33 a failed transaction on the store’s connection is no outage', async () => {
+      const { name } = await open()
+      const client = await pool.connect()
+      await expect(client.query('BEGIN; SELECT 1 / 0')).rejects.toThrow()
+      const loaded = postgresRows({ client, table: name }).load('k')
+      await expect(loaded.finally(() => client.release(true))).rejects.toMatchObject({ key: 'k' })
+    })
+
     test('a row that the server minds is no outage', async () => {
       const rows = postgresRows({ client: pool, table: (await open()).name })
       await expect(rows.swap('k', undefined, { ...row(1), body: '\0', untilMs: EVER })).rejects.toMatchObject({ key: 'k' })
