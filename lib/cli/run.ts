@@ -97,6 +97,9 @@ interface JobOnStore {
   readonly store: Store
 }
 
+/** DynamoDB tells its time in whole seconds: a lease may seem a second shorter, and must still reach its renewal. */
+const CLOCK_SLACK_MS = 2000
+
 async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnStore): Promise<number> {
   const { command, args, options } = job
   const env = { ...session.host.env, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(lock.fence) }
@@ -105,7 +108,7 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   // Ctrl-Z would stop the renewals, and not the command.
   const allowSuspending = session.host.onSignals(['SIGTSTP'], () => session.note('A job under a lock can’t be suspended.'))
   // Two thirds of a lease are left when a renewal is due: one is for its retries, one for the command to stop.
-  const lastGraceMs = Math.min(options.grace, options.lease / 3)
+  const lastGraceMs = Math.min(options.grace, (options.lease - CLOCK_SLACK_MS) / 3)
   const child = new Child({ command, args, env, graceMs: options.grace, lastGraceMs, runtime: store.runtime })
   let wasCutShort = false
   const cutShort = (why: string, signal: NodeJS.Signals): void => {
