@@ -1,7 +1,7 @@
 import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { askHook } from '../events.ts'
-import { CUT_SHORT, LeaseEndedError, type LeaseSignal, runsAround } from '../lease/ended.ts'
+import { CUT_SHORT, innermost, isEarly, LeaseEndedError, type LeaseSignal, outwards, type Run } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
@@ -23,8 +23,17 @@ const SLOW_BYTES_PER_MS = 100
 const comesOfLeaseEnd = (error: unknown, depth = 8): boolean =>
   error instanceof LeaseEndedError || (depth > 0 && comesOfLeaseEnd((error as Error | undefined)?.cause, depth - 1))
 
-const isUnderAbortedSignal = (): boolean =>
-  [...runsAround('locks'), ...runsAround('operations')].some((run) => !run.isOver && (run.lock ?? run.operation)?.signal.aborted)
+const runsAround = (until?: (run: Run) => unknown): Run[] => [
+  ...outwards(innermost('locks'), until),
+  ...outwards(innermost('operations'), until),
+]
+
+/** The function around may have failed first, as `Promise.all` does. One that was over before is only an earlier job of a queue. */
+const isUnderAbortedSignal = (begunUnder: readonly Run[]): boolean =>
+  runsAround().some((run) => {
+    const end = (!run.isOver || begunUnder.includes(run)) && (run.lock ?? run.operation)?.signal.reason
+    return end && (!run.isOver || isEarly(end.reason))
+  })
 
 type Completion = Replies['once.complete']['outcome']
 
@@ -49,6 +58,7 @@ export class Attempt {
   readonly handle: Operation
   /** A signal has aborted while the function ran: its own, or that of a lock or an operation within it. */
   isCutShort = false
+  readonly #begunUnder = runsAround((run) => run.isOver)
   #checkpoints: Checkpoints | undefined
   #ended = false
   #transaction: Promise<TransactionOutcome> | undefined
@@ -161,7 +171,7 @@ export class Attempt {
 
   /** A signal of ours has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
   #staysHeld(): boolean {
-    if (!this.claim.call.plan.hold || !(this.isCutShort || isUnderAbortedSignal())) return false
+    if (!this.claim.call.plan.hold || !(this.isCutShort || isUnderAbortedSignal(this.#begunUnder))) return false
     this.claim.lease.finish('finished')
     this.claim.report('abandon-failed', { reason: 'unknown' })
     return true

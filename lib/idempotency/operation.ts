@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { AlonceError } from '../errors.ts'
-import { type LeaseSignal, noteEnd, type Run, resultOf, runsAround } from '../lease/ended.ts'
+import { innermost, type LeaseSignal, noteEnd, outwards, type Run, resultOf } from '../lease/ended.ts'
 import type { InProgress } from '../records/command.ts'
 import { escapePart } from '../records/key.ts'
 import type { Fence, RecordKey } from '../records/record.ts'
@@ -132,7 +132,7 @@ export function refuseOwnAttempt(
   exposed: OwnedOperation | undefined,
 ): void {
   const isOwn = (operation: OwnedOperation | undefined): boolean => owner !== undefined && operation?.owner === owner
-  if (!runsAround('operations').some((run) => isOwn((run as Running).operation)) && !isOwn(exposed)) return
+  if (!outwards(innermost('operations')).some((run) => isOwn((run as Running).operation)) && !isOwn(exposed)) return
   const message =
     'This operation is called by its own code, and would wait for itself. Wrap it once, or give the inner one another "operation".'
   throw new AlonceError('HELD_BY_CALLER', message, { key, fence })

@@ -99,13 +99,18 @@ interface Signalling {
   readonly [CUT_SHORT]?: () => void
 }
 
-/** Those that the calling code runs under, of every copy of this package. */
-export function runsAround(kind: 'locks' | 'operations'): Run[] {
-  const registry = globalThis as { [name: symbol]: AsyncLocalStorage<Run> | undefined }
+/** The one that the calling code runs under, of whichever copy of this package. */
+export const innermost = (kind: 'locks' | 'operations'): Run | undefined =>
+  (globalThis as { [name: symbol]: AsyncLocalStorage<Run> | undefined })[Symbol.for(`alonce.${kind}`)]?.getStore()
+
+/** This one and those around it. Where each job starts the next, these are all that have ever run: keep no such list. */
+export function outwards(from: Run | undefined, until?: (run: Run) => unknown): Run[] {
   const runs: Run[] = []
-  for (let at = registry[Symbol.for(`alonce.${kind}`)]?.getStore(); at; at = at.outer) runs.push(at)
+  for (let at = from; at && !until?.(at); at = at.outer) runs.push(at)
   return runs
 }
+
+export const isEarly = (end: LeaseEnd): boolean => end !== 'released' && end !== 'finished'
 
 export function noteEnd(run: Run, result: Promise<unknown>): void {
   const end = (value?: unknown): void => {

@@ -4,7 +4,17 @@ import type { ClockReading } from '../records/time.ts'
 import { backOffMs } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
-import { CUT_SHORT, type LeaseEnd, LeaseEndedError, type LeaseSignal, type LeaseSubject, type Run, runsAround } from './ended.ts'
+import {
+  CUT_SHORT,
+  innermost,
+  isEarly,
+  type LeaseEnd,
+  LeaseEndedError,
+  type LeaseSignal,
+  type LeaseSubject,
+  outwards,
+  type Run,
+} from './ended.ts'
 import type { TimeLimit } from './invocation.ts'
 import { startTiming, type Timing } from './timing.ts'
 
@@ -61,7 +71,7 @@ const OVERDUE_MS = 900_000
 export class Lease {
   readonly #held: Held
   readonly #grantedAt: ClockReading
-  readonly #around = runsAround('operations')
+  readonly #around = innermost('operations')
   #expiresAtMs: number
   /** By the monotonic clock. */
   #renewAtMs: number
@@ -184,14 +194,14 @@ export class Lease {
     this.pause()
     this.#end = end
     if (end === 'expired') this.#reportLoss(end)
-    if (end !== 'released' && end !== 'finished') this.cutShort()
+    if (isEarly(end)) this.cutShort()
     this.#held.onEnd?.()
     if (!this.#isSilent) this.#controller?.abort(this.endedError())
   }
 
   /** Tells the operations around it: what their functions throw or return may show nothing of this signal. */
   cutShort(): void {
-    for (const { operation } of [this.#held, ...this.#around]) operation?.[CUT_SHORT]?.()
+    for (const { operation } of [this.#held, ...outwards(this.#around)]) operation?.[CUT_SHORT]?.()
   }
 
   /** The store has refused its owner, whatever had ended the lease before. */

@@ -86,6 +86,31 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     })
   })
 
+  test.each([
+    ['I45 by a lock around it whose function fails first stays held', untilAborted, true, { error: { code: 'IN_PROGRESS' } }],
+    ['but not if that lock ends in time', declined, true, { value: 'ran' }],
+    ['nor if it was over before the attempt began, as in a queue', untilAborted, false, { value: 'ran' }],
+  ])('%s', async (_, sibling, beginsAtOnce, expected) => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const [begun, unlocked] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const charge = () =>
+      withIdempotency(options, () => {
+        begun.resolve()
+        return unlocked.promise.then(declined)
+      })
+    let first: Promise<unknown> = Promise.resolve()
+    const underLock = withLock({ store: options.store, key: 'account', timeoutMs: 500 }, async (lock) => {
+      first = beginsAtOnce ? charge() : unlocked.promise.then(charge)
+      if (beginsAtOnce) await begun.promise
+      await sibling(lock)
+    })
+    await s.world.run(outcome(underLock))
+    unlocked.resolve()
+    await s.world.run(outcome(first))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
+  })
+
   test('I45 by releaseAll, which takes a lock within it away, stays held', async () => {
     const s = await stage(backend)
     const options = { ...base(s.actor()), onCrash: 'hold' } as const
