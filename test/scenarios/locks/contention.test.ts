@@ -74,7 +74,9 @@ describe.each(backends)('contention, on $name', (backend) => {
     await world.run(waiting)
     expect(world.now - since).toBeLessThan(SURELY_OVER_MS - LEASE_MS + 1000)
     const seconds = (world.now - since) / 1000
-    expect(b.wire.sent.length / seconds).toBeLessThan(8)
+    const looks = b.wire.sent.filter((request) => request === 'read')
+    expect(looks.length / seconds).toBeLessThan(8)
+    expect(b.wire.sent.length - looks.length).toBeLessThanOrEqual(2)
   })
 
   test('L23 names that look alike once joined do not collide', async () => {
