@@ -1,7 +1,7 @@
 import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { askHook } from '../events.ts'
-import { CUT_SHORT, innermost, isEarly, LeaseEndedError, type LeaseSignal, outwards, type Run } from '../lease/ended.ts'
+import { CUT_SHORT, innermost, LeaseEndedError, type LeaseSignal, outwards, type Run } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
@@ -30,10 +30,7 @@ const runsAround = (until?: (run: Run) => unknown): Run[] => [
 
 /** The function around may have failed first, as `Promise.all` does. One that was over before is only an earlier job of a queue. */
 const isUnderAbortedSignal = (begunUnder: readonly Run[]): boolean =>
-  runsAround().some((run) => {
-    const end = (!run.isOver || begunUnder.includes(run)) && (run.lock ?? run.operation)?.signal.reason
-    return end && (!run.isOver || isEarly(end.reason))
-  })
+  runsAround().some((run) => (!run.isOver || begunUnder.includes(run)) && (run.lock ?? run.operation)?.hasCut)
 
 type Completion = Replies['once.complete']['outcome']
 
@@ -367,6 +364,10 @@ class Handle implements OwnedOperation {
       attempt.isCutShort = true
     }
     Object.defineProperty(this, 'signal', SIGNAL)
+  }
+
+  get hasCut(): boolean {
+    return this[LEASE].hasCut
   }
 }
 

@@ -96,6 +96,8 @@ export const CUT_SHORT: unique symbol = Symbol.for('alonce.cut') as never
 
 interface Signalling {
   readonly signal: LeaseSignal
+  /** Its end may have stopped other work in the middle. */
+  readonly hasCut?: boolean
   readonly [CUT_SHORT]?: () => void
 }
 
@@ -109,8 +111,6 @@ export function outwards(from: Run | undefined, until?: (run: Run) => unknown): 
   for (let at = from; at && !until?.(at); at = at.outer) runs.push(at)
   return runs
 }
-
-export const isEarly = (end: LeaseEnd): boolean => end !== 'released' && end !== 'finished'
 
 export function noteEnd(run: Run, result: Promise<unknown>): void {
   const end = (value?: unknown): void => {

@@ -7,7 +7,6 @@ import type { Store } from '../stores/store.ts'
 import {
   CUT_SHORT,
   innermost,
-  isEarly,
   type LeaseEnd,
   LeaseEndedError,
   type LeaseSignal,
@@ -69,6 +68,8 @@ const OVERDUE_MS = 900_000
  * freeze, ends the lease and renews nothing.
  */
 export class Lease {
+  /** It has ended before its time, or has aborted a signal that somebody had taken. */
+  hasCut = false
   readonly #held: Held
   readonly #grantedAt: ClockReading
   readonly #around = innermost('operations')
@@ -194,13 +195,16 @@ export class Lease {
     this.pause()
     this.#end = end
     if (end === 'expired') this.#reportLoss(end)
-    if (isEarly(end)) this.cutShort()
+    if (end !== 'released' && end !== 'finished') this.cutShort()
     this.#held.onEnd?.()
-    if (!this.#isSilent) this.#controller?.abort(this.endedError())
+    if (this.#isSilent || !this.#controller) return
+    this.hasCut = true
+    this.#controller.abort(this.endedError())
   }
 
   /** Tells the operations around it: what their functions throw or return may show nothing of this signal. */
   cutShort(): void {
+    this.hasCut = true
     for (const { operation } of [this.#held, ...outwards(this.#around)]) operation?.[CUT_SHORT]?.()
   }
 

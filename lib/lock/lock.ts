@@ -96,6 +96,7 @@ export interface Lock extends AsyncDisposable, Disposable {
 
 /** For the code that took the lock, and decides how it ends. */
 export interface HeldLock extends Lock {
+  readonly hasCut: boolean
   /** For an invocation that ends while its code is still at work: timers stop, the signal aborts, the lease ends by itself. */
   stop(): void
   /** What the code has returned is still being read: the signal does not abort any more. */
@@ -162,6 +163,9 @@ export class LeasedLock implements HeldLock {
   }
   get signal(): LeaseSignal {
     return this.#lease.signal
+  }
+  get hasCut(): boolean {
+    return this.#lease.hasCut
   }
 
   // Fields, so that they work without their lock: `work().finally(lock.release)`.

@@ -79,6 +79,9 @@ class LockSet implements HeldLock {
     this.#signal ??= AbortSignal.any(this.locks.map((lock) => lock.signal))
     return this.#signal
   }
+  get hasCut(): boolean {
+    return this.locks.some((lock) => lock.hasCut)
+  }
 
   // Fields, so that they work without their lock: `work().finally(lock.release)`.
   readonly remainingMs = (): number => Math.min(...this.locks.map((lock) => lock.remainingMs()))

@@ -111,6 +111,42 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
   })
 
+  test.each(['a lock', 'two locks', 'an operation'])(
+    'I45 by %s around it, which a failing sibling ends, stays held',
+    async (kind) => {
+      const s = await stage(backend)
+      const options = { ...base(s.actor()), onCrash: 'hold' } as const
+      const { store } = options
+      const begun = Promise.withResolvers<void>()
+      let first: Promise<unknown> = Promise.resolve()
+      const both: Step = (handle) => {
+        first = withIdempotency(options, () => {
+          begun.resolve()
+          return untilAborted(handle)
+        })
+        return Promise.all([first, begun.promise.then(declined)])
+      }
+      const around =
+        kind === 'an operation'
+          ? withIdempotency({ store, operation: 'order', key: 'o1' }, both)
+          : withLock({ store, keys: kind === 'a lock' ? ['a'] : ['a', 'b'] }, both)
+      await s.world.run(outcome(around))
+      expect(await s.world.run(outcome(first))).toMatchObject({ error: { message: 'Request was aborted.' } })
+      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    },
+  )
+
+  test('an ordinary failure is not held for a lock that its function has released', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const first = withLock({ store: options.store, key: 'account' }, async (lock) => {
+      await lock.release()
+      await withIdempotency(options, declined)
+    })
+    expect(await s.world.run(outcome(first))).toMatchObject({ error: { message: 'declined' } })
+    expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe('ran')
+  })
+
   test('I45 by releaseAll, which takes a lock within it away, stays held', async () => {
     const s = await stage(backend)
     const options = { ...base(s.actor()), onCrash: 'hold' } as const
