@@ -39,7 +39,7 @@ interface Intervention {
   readonly consequence?: string
   /** Why there is nothing to do. `undefined`: there is. */
   obstacle(view: RecordView): string | undefined
-  commandOf(decision: Decision): LockBreak | OnceForget | OnceUnhold | OnceSettle
+  commandOf(decision: Decision, shown: AlonceRecord): LockBreak | OnceForget | OnceUnhold | OnceSettle
 }
 
 const BREAK: Intervention = {
@@ -60,7 +60,7 @@ const forgetting = (evenRunning: boolean): Intervention => ({
     if (view.state !== 'running' || evenRunning) return undefined
     return `${STILL_RUNNING} If the next call may run beside it, add --running.`
   },
-  commandOf: (decision) => ({ type: 'once.forget', ...decision }),
+  commandOf: (decision, shown) => ({ type: 'once.forget', ...decision, unlessCompleted: !isCompleted(shown) }),
 })
 
 const SAME_KEYS = 'The next call runs it with the same downstream keys and checkpoints.'
@@ -151,7 +151,9 @@ async function intervene(session: Session, intervention: Intervention, { key, op
   const decision = { key, owner: store.runtime.random.id(), fence: fence as Fence, reason, by }
   // An attempt that completes while the question is open keeps its fence.
   const isAsShown = options.yes || isCompleted(await backend.read(key)) === isCompleted(record)
-  const outcome = isAsShown ? (await backend.explained(store.execute(intervention.commandOf(decision)))).outcome : 'unchanged'
+  const outcome = isAsShown
+    ? (await backend.explained(store.execute(intervention.commandOf(decision, record)))).outcome
+    : 'unchanged'
   if (outcome === 'unchanged') {
     return session.nothing(
       `The record has changed since then, or does not have the fence ${fence}. Nothing was done. Check it with: alonce get ${key}`,

@@ -106,6 +106,8 @@ export interface OnceAbandon extends Addressed {
 export interface OnceForget extends Addressed {
   readonly type: 'once.forget'
   readonly fence: Fence
+  /** It was decided on an attempt without an outcome, which keeps its fence if it completes meanwhile. */
+  readonly unlessCompleted?: boolean | undefined
   readonly reason?: string | undefined
   /** The operator's name, for people. */
   readonly by?: string | undefined

@@ -217,7 +217,8 @@ const nobodys = ({ seed, latest }: Moment): OnceRecord => ({
 })
 
 function forget(record: OnceRecord | undefined, command: OnceForget, moment: Moment): Transitioned<OnceRecord> {
-  if (!record || record.status === undefined || record.fence !== command.fence) {
+  const isOvertaken = command.unlessCompleted && record?.status === 'completed'
+  if (!record || record.status === undefined || record.fence !== command.fence || isOvertaken) {
     return same(record, { outcome: record && isOwnStep(record, command, moment) ? 'forgotten' : 'unchanged' })
   }
   const intervention = interventionOf(command, moment, 'forgotten')

@@ -68,7 +68,7 @@ const command = union<Command, 'type'>('type', {
   },
   'once.complete': { ...addressed, result, retainMs, token: note('a token') },
   'once.abandon': { ...addressed, error: note('an error'), retainMs: optional(retainMs), pending: flag, unanswered: flag },
-  'once.forget': decided,
+  'once.forget': { ...decided, unlessCompleted: flag },
   'once.unhold': decided,
   'once.settle': { ...decided, result, retainMs },
 })

@@ -211,7 +211,10 @@ export const operationDetailCases: readonly Case[] = [
       const { fence } = await t.started('A', { fingerprint: 'p' })
       await t.send({ type: 'once.complete', key: t.once, owner: 'A', result: resultOf('A'), retainMs: RETAIN_MS })
       const forget = { type: 'once.forget', key: t.once, owner: 'operator', fence, reason: 'refunded', by: 'ann' } as const
-      await t.refused(t.once, [[{ ...forget, fence: (fence - 1) as Fence }, 'unchanged']])
+      await t.refused(t.once, [
+        [{ ...forget, fence: (fence - 1) as Fence }, 'unchanged'],
+        [{ ...forget, unlessCompleted: true }, 'unchanged'],
+      ])
       assert.equal((await t.send(forget)).outcome, 'forgotten')
       await t.refused(t.once, [
         [forget, 'unchanged'],
@@ -229,7 +232,7 @@ export const operationDetailCases: readonly Case[] = [
     title: 'V4 an attempt that was forgotten while it ran completes nothing',
     run: async (t) => {
       const { fence } = await t.started('A', { hold: true })
-      await t.send({ type: 'once.forget', key: t.once, owner: 'operator', fence })
+      await t.send({ type: 'once.forget', key: t.once, owner: 'operator', fence, unlessCompleted: true })
       const complete = { type: 'once.complete', key: t.once, owner: 'A', result: resultOf('A'), retainMs: RETAIN_MS } as const
       await t.refused(t.once, [
         [complete, 'lost'],

@@ -104,7 +104,7 @@ export function commands(text: fc.Arbitrary<string>, ms: fc.Arbitrary<number>): 
     'once.checkpoint': { name: text, value: text, retainMs: maybe(ms) },
     'once.complete': { result, retainMs: ms, token: note },
     'once.abandon': { error: note, retainMs: maybe(ms), pending: flag, unanswered: flag },
-    'once.forget': decided,
+    'once.forget': { ...decided, unlessCompleted: flag },
     'once.unhold': decided,
     'once.settle': { ...decided, result, retainMs: ms },
   }
