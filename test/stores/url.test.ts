@@ -116,8 +116,11 @@ test.skipIf(missing ?? serverMissing('pgbouncer'))(
 )
 
 test.skipIf(missing)('postgres cancels nothing that is late: that would end a commit’s wait for its replica', async () => {
-  const { client, close } = (await withPostgres(serverUrl('postgres'), 200)) ?? notInstalled('PostgreSQL', 'postgres')
-  await expect(askOf(client)('SELECT pg_sleep(600)', [])).rejects.toMatchObject({ code: expect.stringMatching(/^CONNECT/) })
+  const { client, close } = (await withPostgres(serverUrl('postgres'), 3000)) ?? notInstalled('PostgreSQL', 'postgres')
+  const late = 'SELECT pg_sleep(600) AS late'
+  await expect(askOf(client)(late, [])).rejects.toMatchObject({ code: expect.stringMatching(/^CONNECT/) })
+  const stillRunning = `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query = $1 AND state = 'active'`
+  expect(await askOf(client)(stillRunning, [late])).toHaveLength(1)
   await close()
 })
 

@@ -215,6 +215,9 @@ else
     test.each([
       ['BEGIN', 'ROLLBACK', { code: 'CONFIG_INVALID' }],
       ['BEGIN', 'COMMIT', { applied: true }],
+      ['BEGIN; SAVEPOINT s', 'ROLLBACK TO s; COMMIT', { code: 'CONFIG_INVALID' }],
+      ['BEGIN; SAVEPOINT s', 'RELEASE s', { code: 'CONFIG_INVALID' }],
+      ['BEGIN; SAVEPOINT s', 'COMMIT', { applied: true }],
       ['SELECT', 'BEGIN; CREATE TEMP TABLE x ()', { applied: true }],
     ])('V1 a wrapper’s write between another’s %s and %s counts only if it was committed', async (before, after, expected) => {
       const { name } = await open()
