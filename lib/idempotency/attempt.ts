@@ -1,7 +1,7 @@
 import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { askHook } from '../events.ts'
-import { CUT_SHORT, innermost, LeaseEndedError, type LeaseSignal, outwards, type Run } from '../lease/ended.ts'
+import { CUT_SHORT, comesOfAbort, innermost, type LeaseSignal, outwards, type Run } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
@@ -18,10 +18,6 @@ import { completeInTransaction, completeWithin, type TransactionOutcome } from '
 const LARGE_BYTES = 65_536
 /** Some stores can't renew a lease while they write the result. It must last for a line as slow as this. */
 const SLOW_BYTES_PER_MS = 100
-
-/** Node makes an `AbortError` of a signal's reason, and clients wrap that in errors of their own. */
-const comesOfLeaseEnd = (error: unknown, depth = 8): boolean =>
-  error instanceof LeaseEndedError || (depth > 0 && comesOfLeaseEnd((error as Error | undefined)?.cause, depth - 1))
 
 const runsAround = (until?: (run: Run) => unknown): Run[] => [
   ...outwards(innermost('locks'), until),
@@ -156,17 +152,17 @@ export class Attempt {
   async fail(error: unknown): Promise<void> {
     if (this.#ended) return
     this.#ended = true
-    if (this.claim.lease.end || readable(() => comesOfLeaseEnd(error))) this.isCutShort = true
+    if (this.claim.lease.end || readable(() => comesOfAbort(error))) this.isCutShort = true
     if (this.#staysHeld()) return
     const transacted = await this.#afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
-    if (isOpen && this.#isFinal(error)) await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
+    if (isOpen && this.#isFinal(error)) await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
   }
 
-  /** A signal of ours has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
+  /** A signal has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
   #staysHeld(): boolean {
     if (!this.claim.call.plan.hold || !(this.isCutShort || isUnderAbortedSignal(this.#begunUnder))) return false
     this.claim.lease.finish('finished')
@@ -178,6 +174,11 @@ export class Attempt {
   async failForGood(error: unknown): Promise<void> {
     if (this.#ended) return
     this.#ended = true
+    await this.#storeError(error)
+  }
+
+  async #storeError(error: unknown): Promise<void> {
+    await this.#checkpoints?.settle()
     await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
   }
 

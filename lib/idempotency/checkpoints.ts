@@ -62,7 +62,8 @@ export class Checkpoints {
   /** Lets no other step begin, waits for those under way, and sends what is unsent. `false`: another attempt might repeat one. */
   async settle(): Promise<boolean> {
     this.#isOver = true
-    if (this.#own.size > 0) await Promise.race([this.#claim.over, Promise.allSettled(this.#own.values())])
+    // A map's iterator also comes to the steps that begin within these meanwhile.
+    for (const step of this.#own.values()) await Promise.race([this.#claim.over, step]).catch(() => undefined)
     await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))
     return this.#own.size === 0 || (this.#unsent.size === 0 && this.#claim.lease.end === undefined)
   }

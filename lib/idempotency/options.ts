@@ -2,6 +2,7 @@ import { abortSignal, callable, oneOf, type Range, refuseUnknown, shortText, syn
 import { configInvalid, isAlonceError } from '../errors.ts'
 import { askHook, isPromise, type OnEvent } from '../events.ts'
 import type { LeaseSignal } from '../lease/ended.ts'
+import { ABORTS } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { SendOptions } from '../records/command.ts'
 import type { KeyPart } from '../records/key.ts'
@@ -67,7 +68,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   readonly onError?: ErrorPolicy | ((error: unknown) => ErrorPolicy) | undefined
   /**
    * `retry` (default): when a lease ends without an outcome, the next call runs. `hold`: nobody runs until someone decides. A
-   * `reconcile` function decides: the next call asks it what became of the attempt, before anything runs.
+   * `reconcile` function decides: the next call asks it what became of the attempt, before anything runs. An abort or a
+   * `TimeoutError` that the function throws is no outcome either.
    */
   readonly onCrash?: 'retry' | 'hold' | { readonly reconcile: Reconcile } | undefined
   /**
@@ -269,9 +271,6 @@ const unlessUnfinished =
   (policy: ErrorPolicy) =>
   (error: unknown): ErrorPolicy =>
     isAlonceError(error) || (error instanceof Error && ABORTS.includes(error.name)) ? 'retry' : policy
-
-/** The second is what Axios throws. */
-const ABORTS = ['AbortError', 'CanceledError']
 
 function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan, 'hold' | 'reconcile'> {
   if (typeof given === 'object' && typeof given?.reconcile === 'function')

@@ -4,7 +4,7 @@ import type { Attempt, CallDecision } from './attempt.ts'
 import { giveBack } from './begin.ts'
 import type { Details } from './claim.ts'
 import { downstreamKeyOf } from './key.ts'
-import { checkedName } from './operation.ts'
+import { checkedName, runWithin } from './operation.ts'
 import type { CrashedAttempt, Reconcile, ReconcileDecision } from './options.ts'
 import { unresolved } from './waiting.ts'
 
@@ -54,7 +54,7 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
   const timing = claim.startTiming()
   const details = (reason?: string): Details => ({ reason, ...timing.elapsed() })
   try {
-    const decision = checked(await decide(await describe(attempt)))
+    const decision = checked(await runWithin(attempt.handle, () => describe(attempt).then(decide)))
     claim.report('reconciled', details(typeof decision === 'string' ? decision : Object.keys(decision)[0]))
     return decision
   } catch (error) {

@@ -1,6 +1,6 @@
 import type { AsyncLocalStorage } from 'node:async_hooks'
 import { readable, refuseGenerator } from '../check.ts'
-import { AlonceError, type ErrorCode } from '../errors.ts'
+import { AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
 
 /**
@@ -50,6 +50,16 @@ export class LeaseEndedError extends AlonceError {
     super(CODE[reason], `${title} (fence ${fence}) ${SENTENCE[reason]}`, { key, fence })
     this.reason = reason
   }
+}
+
+/** The second is what Axios throws. */
+export const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
+
+/** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */
+export function comesOfAbort(error: unknown, depth = 8): boolean {
+  if (isAlonceError(error)) return error instanceof LeaseEndedError
+  const { name, cause } = Object(error) as Partial<Error>
+  return ABORTS.includes(name) || name === 'TimeoutError' || (depth > 0 && comesOfAbort(cause, depth - 1))
 }
 
 /** An `AbortSignal` whose reason says what ended the lease. */

@@ -1,13 +1,13 @@
 import { isAlonceError } from '../errors.ts'
 import type { OnEvent } from '../events.ts'
-import { type LeaseEndedError, resultOf } from '../lease/ended.ts'
+import { comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
 import { type KeyPart, lockKey } from '../records/key.ts'
 import { obstacle } from '../records/lock-rules.ts'
 import type { AlonceRecord, Fence } from '../records/record.ts'
 import { backOffMs, sleep } from '../runtime.ts'
 import type { Store } from '../stores/store.ts'
 import { pauseOf, type Rhythm } from './back-off.ts'
-import type { HeldLock, Lock } from './lock.ts'
+import { type LeasedLock, type Lock, runHolding } from './lock.ts'
 import { lockSettings } from './options.ts'
 import { elapsedMs, type LockRequest, lockRequests, monotonic } from './request.ts'
 import { type Acquisition, acquire, type HeldByOther } from './waiting.ts'
@@ -99,7 +99,7 @@ async function stand(request: LockRequest): Promise<Acquisition | 'unavailable' 
 }
 
 /** For how long it has led, in milliseconds. */
-async function lead(lock: HeldLock, handler: LeaderHandler, request: LockRequest): Promise<number> {
+async function lead(lock: LeasedLock, handler: LeaderHandler, request: LockRequest): Promise<number> {
   const sinceMs = monotonic(request)
   const over = request.signal ? AbortSignal.any([lock.signal, request.signal]) : lock.signal
   // At once: it may be what stops the work, and another leads in a moment.
@@ -108,12 +108,15 @@ async function lead(lock: HeldLock, handler: LeaderHandler, request: LockRequest
     return end.reason === 'released' ? undefined : handler.onLost?.(end)
   })
   told.catch(() => undefined) // thrown below, when the work has ended
+  over.addEventListener('abort', () => lock.cutShort(), { once: true })
   try {
-    await resultOf(() => handler.onLeading(lock, over))
-    await untilAborted(request, over)
+    await runHolding(lock, async () => {
+      await resultOf(() => handler.onLeading(lock, over))
+      await untilAborted(request, over)
+    })
   } catch (error) {
     // An error that the loss itself has caused is reported by `onLost`.
-    if (!over.aborted || (error !== over.reason && !(error instanceof Error && error.name === 'AbortError'))) throw error
+    if (!over.aborted || (error !== over.reason && !comesOfAbort(error))) throw error
   } finally {
     // Only now: the leader's work is over before the next leader's begins.
     await lock[Symbol.asyncDispose]()

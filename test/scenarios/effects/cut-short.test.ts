@@ -1,9 +1,10 @@
 import { once } from 'node:events'
 import middy from '@middy/core'
-import { currentOperation, type Operation, releaseAll, withIdempotency, withLock } from 'alonce'
+import { AlonceError, currentOperation, electLeader, type Operation, releaseAll, withIdempotency, withLock } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
 
@@ -146,6 +147,69 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(outcome(first))).toMatchObject({ error: { message: 'declined' } })
     expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe('ran')
   })
+
+  test.each([
+    ['an abort', AbortSignal.abort().reason, { error: { code: 'IN_PROGRESS' } }],
+    [
+      'a wrapped time-out',
+      new Error('failed', { cause: new DOMException('', 'TimeoutError') }),
+      { error: { code: 'IN_PROGRESS' } },
+    ],
+    ['what Axios makes of an abort', new DOMException('', 'CanceledError'), { error: { code: 'IN_PROGRESS' } }],
+    [
+      'but not the time-out of a store',
+      new AlonceError('STORE_UNAVAILABLE', '', { cause: new DOMException('', 'TimeoutError') }),
+      { value: 'ran' },
+    ],
+  ])('I45 by a signal that Alonce does not know stays held: %s', async (_, error, expected) => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    await s.world.run(outcome(withIdempotency(options, () => Promise.reject(error))))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
+  })
+
+  test('I45 by the stop of its leader stays held', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const stopping = new AbortController()
+    const onLeading = () =>
+      withIdempotency(options, () => {
+        stopping.abort()
+        throw new Error('Request was aborted.')
+      })
+    await s.world.run(outcome(electLeader({ store: options.store, key: 'office', signal: stopping.signal }, { onLeading })))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I52 within another operation is reconciled by its own downstream key', async () => {
+    const s = await stage(backend)
+    const charges: string[] = []
+    const reference = () => currentOperation().downstreamKey('charge')
+    const reconcile = () => (charges.includes(reference()) ? { result: 'charged' } : 'retry')
+    const options = { ...base(s.actor()), timeoutMs: 500, onCrash: { reconcile } }
+    const charge = () => withIdempotency(options, (operation) => charges.push(reference()) && untilAborted(operation))
+    await s.world.run(outcome(charge()))
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(withIdempotency({ store: options.store, operation: 'order', key: 'o1' }, charge))).toBe('charged')
+  })
+
+  test.each(['retry', 'store'] as const)(
+    'by a failure waits for steps that begin within steps, with onError %s',
+    async (onError) => {
+      const s = await stage(backend)
+      const a = s.actor()
+      const log: string[] = []
+      const order = ({ checkpoint }: Operation) => {
+        const charge = () => checkpoint('charge', () => sleep(a.store.runtime.timer, 200).then(() => log.push('charged')))
+        return Promise.all([
+          checkpoint('item', () => sleep(a.store.runtime.timer, 50).then(() => Promise.all([charge(), declined()]))),
+          declined(),
+        ])
+      }
+      await s.world.run(withIdempotency({ ...base(a), onError }, order).catch(() => log.push('failed')))
+      expect(log).toEqual(['charged', 'failed'])
+    },
+  )
 
   test('I45 by releaseAll, which takes a lock within it away, stays held', async () => {
     const s = await stage(backend)

@@ -49,6 +49,16 @@ describe.each(backends)('leaders, on $name', (backend) => {
     expect(await world.run(errorOf(done))).toMatchObject({ code: 'CONFIG_INVALID' })
   })
 
+  test('one whose assertHeld() finds the lock gone stands again', async () => {
+    const { world, process } = await setUp(backend)
+    let terms = 0
+    const { stop, done } = stand(process(), 'a', {
+      onLeading: (lock) => (++terms === 1 ? lock.release().then(lock.assertHeld) : stop()),
+    })
+    await world.run(done)
+    expect(terms).toBe(2)
+  })
+
   test('one of many leads, for as long as it renews; observers see who', async () => {
     const { world, process } = await setUp(backend)
     const onlooker = process()
