@@ -57,8 +57,12 @@ export const takesBatches = (client: PostgresClient): boolean =>
   (isPool(client) && client.connect === originalConnect(client)) ||
   ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
 
-/** A wrapper may run our statements in its caller's transaction, as ORMs do, and so does a single connection of `postgres`. */
+/**
+ * A wrapper may run our statements in its caller's transaction, as ORMs do, and so does a single connection of `postgres`. One of `pg`
+ * that pipelines may tell the status of a later statement.
+ */
 export const hidesTransactions = (client: PostgresClient): boolean =>
+  ('pipeline' in client && client.pipeline === true) ||
   !(
     isPool(client) ||
     takesBatches(client) ||
@@ -74,6 +78,11 @@ export function askOf(client: PostgresClient): Ask {
   const ask = askAny(client, 'client')
   // What begin() and transaction() hand over.
   if ('savepoint' in client || 'rollback' in client) throw inTransaction()
+  if ('unsafe' in client && 'largeObject' in client && !(Symbol.asyncDispose in client))
+    throw configInvalid(
+      'client',
+      'is of "postgres" 3, whose pool may run a statement in somebody else’s transaction. Update it to 4, or use openStore(url), which has a pool of its own.',
+    )
   if (isPool(client)) return (text, values) => askPool(client, text, values)
   // Of `postgres`, only one with `max: 1` lets others into a transaction.
   return 'unsafe' in client ? ask : (text, values) => askAlone(client, text, values)
@@ -147,8 +156,11 @@ function askAny(client: PostgresClient, option: string): Ask {
   throw configInvalid(option, 'must be a Pool or Client of "pg", the sql of "postgres", or a PGlite.')
 }
 
-const rowsIn = (answer: Awaited<ReturnType<QueryClient['query']>>): readonly Answer[] =>
-  ('rows' in answer ? answer.rows : answer) as readonly Answer[]
+function rowsIn(answer: Awaited<ReturnType<QueryClient['query']>>): readonly Answer[] {
+  const rows = 'rows' in answer ? answer.rows : answer
+  if (!Array.isArray(rows[0])) return rows as readonly Answer[]
+  throw configInvalid('query', 'must resolve to the rows as objects, or to { rows }. With Sequelize add type: "SELECT".')
+}
 
 /** What can't be helped by another try, by SQLSTATE: https://www.postgresql.org/docs/current/errcodes-appendix.html */
 const LASTING: readonly (readonly [RegExp, ErrorCode, string])[] = [
@@ -165,8 +177,15 @@ const UNSENT = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|CONNECT_TIMEOUT|57P03)$/
 /** The server works, and minds this row: its data, its size, or others who are changing it. Or a failed transaction is still open. */
 const OF_THE_ROW = /^(22...|23...|25P02|54...|40001|40P01)$/
 
-export function failure(cause: unknown, key?: string): AlonceError {
-  if (isAlonceError(cause)) return cause
+/** Drizzle and Sequelize wrap the driver's error in one without a code, which may show the statement's values. */
+function ofDriver(error: unknown): unknown {
+  const { code, cause, original = cause } = Object(error)
+  return code === undefined ? (original ?? error) : error
+}
+
+export function failure(thrown: unknown, key?: string): AlonceError {
+  if (isAlonceError(thrown)) return thrown
+  const cause = ofDriver(thrown)
   const { code: given, message } = cause as { readonly code?: unknown; readonly message?: unknown }
   const code = String(given)
   const lasting = LASTING.find(([states]) => states.test(code))

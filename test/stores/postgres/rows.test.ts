@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { PGlite } from '@electric-sql/pglite'
 import pg from 'pg'
 import postgres from 'postgres'
+import postgres3 from 'postgres3'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { type PostgresClient, postgresRows, postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import type { Row, Rows } from '../../../lib/stores/rows/rows.ts'
@@ -227,6 +228,39 @@ else
         connection.query(others.shift() ?? '').then(() => connection.query(text, values))
       const written = postgresRows({ client: { query }, table: name }).swap('k', undefined, { ...row(1), untilMs: EVER })
       expect(await written.catch((error) => error).finally(() => connection.release(true))).toMatchObject(expected)
+    })
+
+    test('V1 postgres 3, whose pool hands out connections with an open transaction, is refused', () => {
+      expect(() => postgresRows({ client: postgres3(serverUrl('postgres')) })).toThrow(/Update it to 4/)
+    })
+
+    test('V1 a client that pipelines may have heard of the ROLLBACK already: its write does not count', async () => {
+      const { name } = await open()
+      const connection = await pool.connect()
+      await connection.query('BEGIN')
+      const query = (text: string, values: unknown[]) =>
+        connection.query(text, values).finally(() => connection.query('ROLLBACK'))
+      const client = { query, pipeline: true, getTransactionStatus: () => 'I' }
+      const written = postgresRows({ client, table: name }).swap('k', undefined, { ...row(1), untilMs: EVER })
+      await expect(written.finally(() => connection.release(true))).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+    })
+
+    test.each(['cause', 'original'])(
+      'I33 a missing table is no outage where an ORM has wrapped the error as %s',
+      async (member) => {
+        const query = (text: string, values: unknown[]) =>
+          pool
+            .query(text, values)
+            .catch((error) => Promise.reject(Object.assign(new Error('params: secret'), { [member]: error })))
+        const loaded = postgresRows({ client: { query }, table: 'missing' }).load('k')
+        await expect(loaded).rejects.toMatchObject({ code: 'STORE_NOT_FOUND', message: expect.not.stringContaining('secret') })
+      },
+    )
+
+    test('I33 nor is a query that resolves to rows and metadata, as that of Sequelize', async () => {
+      const query = (text: string, values: unknown[]) => pool.query(text, values).then((result) => [result.rows, result])
+      const rows = postgresRows({ client: { query }, table: (await open()).name })
+      await expect(rows.load('k')).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
     })
 
     test('I33 a failed transaction on the store’s connection is no outage', async () => {
