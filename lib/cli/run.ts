@@ -189,7 +189,7 @@ const POLL_MS = 50
 const LEFT_RUNNING_POLL_MS = 250
 
 /**
- * A command in its own process group, so that a signal also reaches the processes that it started. In its own group it can't read
+ * A command in its own session, so that a signal also reaches the processes that it started. In its own session it can't read
  * from the terminal.
  */
 class Child {
@@ -215,7 +215,7 @@ class Child {
     })
   }
 
-  /** Waits for the command, and for its whole group: what a script has started with `&` is part of the job. @returns the exit status */
+  /** Waits for the command, and for its whole session: what a script has started with `&` is part of the job. @returns the exit status */
   async ended(): Promise<number> {
     const status = await this.#ended
     while (!WINDOWS && this.#stopping === undefined && this.#isAlive())
@@ -245,37 +245,42 @@ class Child {
   }
 
   #isAlive(): boolean {
-    return this.#send(0) && !hasZombiesOnly(this.#process.pid)
+    const members = membersOf(this.#process.pid)
+    // In a container without an init, nobody reaps orphans, and their group takes signals for ever.
+    return members.length > 0 ? members.some(({ state }) => state !== 'Z') : this.#send(0)
   }
 
-  /** Signals the whole group. @returns `false` if no process is left */
+  /** Signals each group of the session: timeout(1) and `set -m` make their own. @returns `false` if no process is left */
   #send(signal: NodeJS.Signals | 0): boolean {
     const { pid } = this.#process
     if (pid === undefined) return false
-    try {
-      return process.kill(WINDOWS ? pid : -pid, signal)
-    } catch {
-      return false
-    }
+    const groups = new Set([pid, ...membersOf(pid).map(({ group }) => group)])
+    return [...groups].map((group) => readable(() => process.kill(WINDOWS ? group : -group, signal))).includes(true)
   }
 }
 
-/** In a container without an init, nobody reaps orphans, and their group takes signals for ever. The fields are those of proc_pid_stat(5). */
-function hasZombiesOnly(group: number | undefined): boolean {
+/** None where there is no /proc. The fields are those of proc_pid_stat(5). */
+function membersOf(session: number | undefined): { readonly state: string | undefined; readonly group: number }[] {
   const pids = readable(() => readdirSync('/proc'))?.filter((name) => /^\d+$/.test(name)) ?? []
-  const states = pids.flatMap((pid) => {
+  return pids.flatMap((pid) => {
     const stat = readable(() => readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? ''
-    const [state, , itsGroup] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return Number(itsGroup) === group ? [state] : []
+    const [state, , group, itsSession] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+    return Number(itsSession) === session ? [{ state, group: Number(group) }] : []
   })
-  return states.length > 0 && states.every((state) => state === 'Z')
 }
 
 /**
- * Reads the group, then waits for a second line. If its input ends without one, this process was killed and no longer renews the
- * lock: so the guard stops the group.
+ * Reads the session, then waits for a second line. If its input ends without one, this process was killed and no longer renews the
+ * lock: so the guard stops the session's groups.
  */
-const GUARD = 'read group || exit; read line || { kill -s TERM -- -"$group"; sleep "$1"; kill -s KILL -- -"$group"; }'
+const GUARD = `send() {
+  signal=$1
+  kill -s "$signal" -- -"$session"
+  for file in /proc/[0-9]*/stat; do
+    read -r stat < "$file" && set -- \${stat##*) } && [ "$4" = "$session" ] && [ "$3" != "$session" ] && kill -s "$signal" -- -"$3"
+  done
+}
+read session || exit; read line || { send TERM; sleep "$1"; send KILL; }`
 
 /** Starts a shell that stops the command if this process is killed. A process can't catch its own SIGKILL. */
 function startGuard(graceMs: number): ChildProcess {

@@ -80,6 +80,26 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect(await stateOf(cli)).toMatchObject({ holder: undefined, tombstone: { reason: undefined } })
   })
 
+  test.skipIf(process.platform !== 'linux').each(['SIGTERM', 'SIGKILL'] as const)(
+    'L21 %s also stops a step that timeout(1) has put into a group of its own (Linux only)',
+    async (signal) => {
+      const cli = await newCli()
+      const running = cli.start(
+        'run',
+        'job',
+        '--grace',
+        '1s',
+        '--',
+        'sh',
+        '-c',
+        'timeout 60 sh -c "sleep 1; echo up; sleep 30; echo paid"; true',
+      )
+      await running.prints(/up/)
+      running.signal(signal)
+      expect((await running.ended()).out).toBe('up\n')
+    },
+  )
+
   test('a command that handles SIGTERM determines the status', async () => {
     const cli = await newCli()
     const command = 'trap "echo tidied up; exit 0" TERM; echo up; while :; do sleep 0.05; done'
