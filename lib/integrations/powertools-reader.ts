@@ -56,14 +56,18 @@ class PowertoolsReader implements LegacyRecords {
   }
 
   async find(args: readonly unknown[], options: SendOptions): Promise<LegacyOutcome | undefined> {
-    const { requests, payload, validation, hashFunction } = this.#settings
+    const { requests, payload, validation, keyPrefix, hashFunction } = this.#settings
     if (this.#isOver()) return undefined
-    const id = powertoolsKey(payload(args), this.#settings)
-    if (id === undefined) return undefined
-    const expected = validation && hashed(validation(args), hashFunction)
+    const selected = payload(args)
+    if (isMissing(selected)) return undefined
+    const expected = validation && spellings(validation(args) ?? null, hashFunction)
     const call = new Call(requests.runtime, requests.totalTimeoutMs, options)
-    const item = await this.#get(id, call)
-    return item && this.#judge(item, expected, call)
+    for (const spelling of spellings(selected, hashFunction)) {
+      const item = await this.#get(`${keyPrefix}#${spelling}`, call)
+      const outcome = item && this.#judge(item, expected, call)
+      if (outcome) return outcome
+    }
+    return undefined
   }
 
   async #get(id: string, call: Call): Promise<Item | undefined> {
@@ -89,14 +93,14 @@ class PowertoolsReader implements LegacyRecords {
     return message === undefined ? error : new AlonceError(error.code, message, { cause: error.cause })
   }
 
-  #judge(item: Item, expected: string | undefined, call: Call): LegacyOutcome | undefined {
+  #judge(item: Item, expected: ReadonlySet<string> | undefined, call: Call): LegacyOutcome | undefined {
     const { names } = this.#settings
     // By DynamoDB's clock: its reply has just brought the time along.
     const nowMs = this.#clock.now(call.at).earliest
     const expiresAtMs = numberOf(item[names.expiry]) * 1000
     if (nowMs > expiresAtMs) return undefined
     // Before the status, as there: a running attempt refuses another payload too.
-    if (expected !== undefined && item[names.validation]?.S !== expected) return { status: 'mismatch' }
+    if (expected && !expected.has(item[names.validation]?.S ?? '')) return { status: 'mismatch' }
     const status = item[names.status]?.S
     if (status === 'INPROGRESS') return inProgress(expiresAtMs, numberOf(item[names.inProgressExpiry]), nowMs)
     if (status !== 'COMPLETED') throw unreadable('its status is none that Powertools writes')
@@ -306,11 +310,15 @@ export function powertoolsKey(payload: unknown, { keyPrefix, hashFunction }: Has
   return `${keyPrefix}#${hashed(payload, hashFunction)}`
 }
 
+/** An absent member was left out where Powertools hashed an argument, and was `null` where JMESPath had selected it. */
+const spellings = (payload: unknown, hashFunction: string): ReadonlySet<string> =>
+  new Set([hashed(payload, hashFunction), hashed(payload, hashFunction, (_, value) => value ?? null)])
+
 /** @throws AlonceError `KEY_INVALID` */
-function hashed(payload: unknown, hashFunction: string): string {
+function hashed(payload: unknown, hashFunction: string, replacer?: (name: string, value: unknown) => unknown): string {
   try {
     if (isPromise(payload)) throw new TypeError('a promise: it must be there at once')
-    return hash(hashFunction, JSON.stringify(inTheirOrder(payload)), 'base64')
+    return hash(hashFunction, JSON.stringify(inTheirOrder(payload), replacer), 'base64')
   } catch (cause) {
     const message =
       'The payload for the predecessor’s key is not JSON, so Powertools can have no record of it. Select what "eventKeyJmesPath" selects.'

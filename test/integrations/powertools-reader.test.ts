@@ -162,6 +162,14 @@ describe.skipIf(dynamodbMissing !== undefined)(
       expect(seen).toMatchObject({ code: 'IN_PROGRESS', retryAfterMs: 5000 })
     })
 
+    test('what is absent was null for JMESPath, and is undefined for a function', async () => {
+      const payment = fresh()
+      await old(() => 'paid', { eventKeyJmesPath: '{id: id, body: body}', payloadValidationJmesPath: 'cents' })(payment)
+      const { handler } = renewed({ payload: ({ id, body }) => ({ id, body }), validation: ({ cents }) => cents })
+      expect(await handler(payment)).toBe('paid')
+      await expect(handler({ ...payment, cents: 5 })).rejects.toMatchObject({ code: 'FINGERPRINT_MISMATCH' })
+    })
+
     test('keys of the whole event, of a prefix of one’s own, and of JMESPath', async () => {
       const payment = fresh({ cents: 5, body: JSON.stringify({ user: 'u1' }) })
       await old(() => 'whole', { eventKeyJmesPath: '' })(payment)
