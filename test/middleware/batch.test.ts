@@ -36,6 +36,12 @@ describe('options are checked when the handler is made', () => {
 })
 
 describe('what comes in', () => {
+  test('a key of DynamoDB that a middleware has made a BigInt of', async () => {
+    const handler = idempotentDynamoDBBatch(() => undefined, { ...once(), key: () => 'k' })
+    const Records = [{ dynamodb: { SequenceNumber: '1', Keys: { id: 2n ** 60n } } }]
+    expect(identifiers(await handler({ Records }, context))).toEqual([])
+  })
+
   test('an empty batch has no failures', async () => {
     expect(await idempotentBatch(() => expect.unreachable(), { ...once(), key: () => 'k' })({ Records: [] }, context)).toEqual({
       batchItemFailures: [],

@@ -86,24 +86,22 @@ describe('Lambda', () => {
   )
 
   test.each([
-    ['text', 'Hello', 'Hello'],
-    ['an object', { id: 1 }, '{"id":1}'],
-    ['an array', [1], '[1]'],
-  ])('I24 format 2.0 without a status: %s is replayed as what API Gateway makes of it', async (_what, value, body) => {
-    let runs = 0
-    const handler = httpIdempotency(async (_event: object) => {
-      runs++
-      return value as unknown
-    }, options())
-    expect(await handler(httpEvent(sent), context)).toEqual(value)
-    expect(await handler(httpEvent(sent), context)).toEqual({
-      statusCode: 200,
-      headers: { 'content-type': 'application/json', 'Idempotency-Replayed': 'true' },
-      body,
-      isBase64Encoded: false,
-    })
-    expect(runs).toBe(1)
-  })
+    ['text', 'Hello'],
+    ['an object', { id: 1 }],
+    ['an array', [1]],
+  ])(
+    'I24 format 2.0 without a status: %s is replayed as it was, for a middleware that makes the response',
+    async (_what, value) => {
+      let runs = 0
+      const handler = httpIdempotency(async (_event: object) => {
+        runs++
+        return value as unknown
+      }, options())
+      expect(await handler(httpEvent(sent), context)).toEqual(value)
+      expect(await handler(httpEvent(sent), context)).toEqual(value)
+      expect(runs).toBe(1)
+    },
+  )
 
   class Order {
     readonly passwordHash = 'secret'
@@ -113,14 +111,14 @@ describe('Lambda', () => {
   }
   test.each<[string, object, string]>([
     ['a model with toJSON (Mongoose, Sequelize)', new Order(), '{"id":7}'],
-    ['a date', new Date(0), '1970-01-01T00:00:00.000Z'],
+    ['a date', new Date(0), '"1970-01-01T00:00:00.000Z"'],
     ['a table with "headers"', { headers: ['name'], rows: [['ann']] }, '{"headers":["name"],"rows":[["ann"]]}'],
     ['data with "cookies"', { cookies: ['oat'], total: 3 }, '{"cookies":["oat"],"total":3}'],
     ['a Map, which is empty for the first client too', { names: new Map([[1, 'ann']]) }, '{"names":{}}'],
   ])('I28 format 2.0 without a status: the body of %s is the same again', async (_what, data, body) => {
     const handler = httpIdempotency(async (_event: object): Promise<object> => data, options())
     expect(await handler(httpEvent(sent), context)).toBe(data)
-    expect(await handler(httpEvent(sent), context)).toMatchObject({ statusCode: 200, body })
+    expect(JSON.stringify(await handler(httpEvent(sent), context))).toBe(body)
   })
 
   test.each([

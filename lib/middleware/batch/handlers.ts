@@ -135,6 +135,7 @@ const kinesis: Source<KinesisRecord> = {
 
 const dynamodb: Source<DynamoDBStreamRecord> = {
   identifier: (record) => record.dynamodb?.SequenceNumber,
-  group: (record) => record.dynamodb?.Keys && JSON.stringify(record.dynamodb.Keys),
+  group: (record) =>
+    record.dynamodb?.Keys && JSON.stringify(record.dynamodb.Keys, (_, part) => (typeof part === 'bigint' ? String(part) : part)),
   isRetry: () => false,
 }

@@ -76,6 +76,8 @@ type Parts = {
   readonly headers?: object | undefined
   readonly multiValueHeaders?: object | undefined
   readonly cookies?: unknown
+  /** The type of the value, if the handler has returned no status code. */
+  readonly madeOf?: string
   readonly body?: unknown
 }
 
@@ -91,7 +93,12 @@ const lambdaAnswers = (form: EventForm, { omitted }: HttpSettings): Answers<unkn
     if (isParts(sent) && isStream(sent.body)) return 'streams'
     return { kept: without(structured(sent, form), omitted) }
   },
-  replay: (kept) => marked(without(structured(kept, form), new Set([...omitted, REPLAYED.toLowerCase()])), form),
+  replay: (kept) => {
+    if (form === 'http' && !isStructured(kept)) return kept
+    if (form === 'http' && isParts(kept) && kept.madeOf)
+      return kept.madeOf === 'string' ? kept.body : JSON.parse(String(kept.body))
+    return marked(without(kept, new Set([...omitted, REPLAYED.toLowerCase()])), form)
+  },
   problem: (problem) => problemAnswer(problem, form),
 })
 
@@ -120,14 +127,14 @@ function without(answer: unknown, omitted: ReadonlySet<string>): unknown {
 }
 
 /**
- * What format 2.0 makes of an answer without a status code, said in full: so it can carry a header, and a replay has the very text
- * that the first client got, whatever the codec.
+ * What format 2.0 makes of an answer without a status code, said in full: so a replay has the very text that the first client got,
+ * whatever the codec. It is replayed without the status again: a middleware around the handler may make the response of it.
  */
 function structured(kept: unknown, form: EventForm): unknown {
   if (form !== 'http' || isStructured(kept)) return kept
   if (typeof kept !== 'string' && (typeof kept !== 'object' || kept === null)) return kept
   const body = typeof kept === 'string' ? kept : JSON.stringify(kept)
-  return { statusCode: 200, headers: { 'content-type': 'application/json' }, body, isBase64Encoded: false }
+  return { statusCode: 200, headers: { 'content-type': 'application/json' }, body, isBase64Encoded: false, madeOf: typeof kept }
 }
 
 function marked(answer: unknown, form: EventForm): unknown {
