@@ -1,7 +1,8 @@
 import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { askHook } from '../events.ts'
-import { CUT_SHORT, comesOfAbort, innermost, type LeaseSignal, outwards, type Run } from '../lease/ended.ts'
+import { hasCut, runsAround } from '../lease/around.ts'
+import { CUT_SHORT, comesOfAbort, type LeaseSignal } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
@@ -18,15 +19,6 @@ import { completeInTransaction, completeWithin, type TransactionOutcome } from '
 const LARGE_BYTES = 65_536
 /** Some stores can't renew a lease while they write the result. It must last for a line as slow as this. */
 const SLOW_BYTES_PER_MS = 100
-
-const runsAround = (until?: (run: Run) => unknown): Run[] => [
-  ...outwards(innermost('locks'), until),
-  ...outwards(innermost('operations'), until),
-]
-
-/** The function around may have failed first, as `Promise.all` does. One that was over before is only an earlier job of a queue. */
-const isUnderAbortedSignal = (begunUnder: readonly Run[]): boolean =>
-  runsAround().some((run) => (!run.isOver || begunUnder.includes(run)) && (run.lock ?? run.operation)?.hasCut)
 
 type Completion = Replies['once.complete']['outcome']
 
@@ -51,7 +43,8 @@ export class Attempt {
   readonly handle: Operation
   /** A signal has aborted while the function ran: its own, or that of a lock or an operation within it. */
   isCutShort = false
-  readonly #begunUnder = runsAround((run) => run.isOver)
+  /** One that the host gives to the function. */
+  callersSignal: AbortSignal | undefined
   #checkpoints: Checkpoints | undefined
   #ended = false
   #transaction: Promise<TransactionOutcome> | undefined
@@ -164,10 +157,15 @@ export class Attempt {
 
   /** A signal has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
   #staysHeld(): boolean {
-    if (!this.claim.call.plan.hold || !(this.isCutShort || isUnderAbortedSignal(this.#begunUnder))) return false
-    this.claim.lease.finish('finished')
-    this.claim.report('abandon-failed', { reason: 'unknown' })
+    if (!this.claim.call.plan.hold || !this.#wasCutShort()) return false
+    this.#leave('unknown')
     return true
+  }
+
+  #wasCutShort(): boolean {
+    if (this.isCutShort || this.#checkpoints?.isCutShort || this.callersSignal?.aborted) return true
+    // The function around may have failed first, as `Promise.all` does.
+    return this.claim.call.around.some(hasCut) || runsAround().some((run) => !run.isOver && hasCut(run.lock ?? run.operation))
   }
 
   /** The error is final, whatever the policy. Never throws. */
@@ -186,7 +184,8 @@ export class Attempt {
   async giveBack(): Promise<void> {
     if (this.#ended) return
     this.#ended = true
-    await this.#abandon()
+    // A middleware may have taken steps.
+    await (this.#checkpoints ? this.#abandon() : this.#sendAbandon())
   }
 
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */
@@ -278,15 +277,23 @@ export class Attempt {
 
   /** Never throws: the claim then stays until its lease ends. */
   async #abandon(code?: UnstorableCode, error: string | undefined = code): Promise<void> {
-    const { call, lease, owner, isPending: pending } = this.claim
     // Another attempt would take a step again that is still under way: a charge beside one that has failed.
     const isSettled = (await this.#checkpoints?.settle()) ?? true
+    if (!isSettled) this.#leave('still-running')
+    else if (!this.#staysHeld()) await this.#sendAbandon(code, error)
+  }
+
+  #leave(reason: 'still-running' | 'unknown'): void {
+    this.claim.lease.finish('finished')
+    this.claim.report('abandon-failed', { reason })
+  }
+
+  async #sendAbandon(code?: UnstorableCode, error?: string): Promise<void> {
+    const { call, lease, owner, isPending: pending } = this.claim
     const timing = this.claim.startTiming()
-    if (isSettled && this.#staysHeld()) return
     const { plan, key, limit } = call
     lease.pause()
     try {
-      if (!isSettled) return this.#report('abandon-failed', timing, { reason: 'still-running' })
       const { startedAt } = timing
       const options = { sentAt: startedAt, timeoutMs: limit.requestMs(startedAt), ...timing.options }
       const { retainMs } = plan

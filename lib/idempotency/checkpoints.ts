@@ -1,7 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { checkOnce, hasRun } from '../check.ts'
+import { checkOnce, hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
-import { resultOf } from '../lease/ended.ts'
+import { hasCut, leasesAround } from '../lease/around.ts'
+import { comesOfAbort, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { StoredResult } from '../records/record.ts'
 import type { Claim } from './claim.ts'
@@ -20,6 +21,8 @@ const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
 
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */
 export class Checkpoints {
+  /** A step was aborted. The function may throw the error of another one. */
+  isCutShort = false
   readonly #claim: Claim
   /** What is stored, by earlier attempts or by this one. */
   readonly #stored: Map<string, string>
@@ -82,7 +85,11 @@ export class Checkpoints {
   }
 
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
-    const value = await resultOf(fn)
+    const around = leasesAround()
+    const value = await resultOf(fn).catch((error) => {
+      if (around.some(hasCut) || readable(() => comesOfAbort(error))) this.isCutShort = true
+      throw error
+    })
     const kept = await this.#save(name, value)
     return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
   }

@@ -1,5 +1,6 @@
 import { type AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { type AlonceEvent, emit, type OnceEventName } from '../events.ts'
+import type { Signalling } from '../lease/ended.ts'
 import type { TimeLimit } from '../lease/invocation.ts'
 import { type Grant, Lease, type LeaseEvent } from '../lease/lease.ts'
 import { startTiming, type Timing } from '../lease/timing.ts'
@@ -20,6 +21,7 @@ export interface Call {
   readonly traceparent: string | undefined
   /** The operation that a middleware has begun around this call. */
   readonly outer: OwnedOperation | undefined
+  readonly around: readonly Signalling[]
   readonly startedAt: ClockReading
   /** Of the invocation. */
   readonly limit: TimeLimit

@@ -1,5 +1,6 @@
 import { checkCall, checkOnce, refuseInstance } from '../check.ts'
 import { configInvalid, isAlonceError } from '../errors.ts'
+import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { isStillRead } from '../lease/ended.ts'
 import { findContext, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
 import { escapePart, type KeyPart } from '../records/key.ts'
@@ -103,7 +104,11 @@ export async function beginOperation(plan: Plan, input: CallInput): Promise<Call
 async function started(attempt: Attempt): Promise<CallDecision> {
   const { call, started } = attempt.claim
   const decide = call.plan.reconcile
-  return decide && started.crashed ? reconcile(attempt, decide) : { kind: 'run', attempt }
+  const decision: CallDecision = decide && started.crashed ? await reconcile(attempt, decide) : { kind: 'run', attempt }
+  const end = decision.kind === 'run' && earlyEndOf(call.around)
+  if (!end) return decision
+  await attempt.giveBack()
+  throw end
 }
 
 /** Fixes what identifies the call. `undefined`: it has no key, and runs unprotected. */
@@ -124,6 +129,7 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
       label,
       traceparent,
       outer: exposedIn(given ?? context),
+      around: leasesAround(given ?? context),
       startedAt,
       limit,
       report: reporter(plan, key, label),

@@ -67,6 +67,16 @@ export interface LeaseSignal extends AbortSignal {
   readonly reason: LeaseEndedError
 }
 
+/** As `AbortSignal.any`, and `throwIfAborted` still makes leases look at the clocks. */
+export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
+  const any = AbortSignal.any([...signals])
+  any.throwIfAborted = () => {
+    if (any.aborted) throw any.reason
+    for (const signal of signals) signal.throwIfAborted()
+  }
+  return any
+}
+
 /**
  * What `fn` comes to, awaited where it was called: a query of Prisma, Knex or Mongoose begins when somebody waits for it, and has to
  * find the lock and the operation that it belongs to. Promises in an array are awaited, all of them, and the first failure counts.
@@ -104,7 +114,7 @@ export interface Run {
 /** Of an operation's handle: tells it that a lease within it has ended before its time. */
 export const CUT_SHORT: unique symbol = Symbol.for('alonce.cut') as never
 
-interface Signalling {
+export interface Signalling {
   readonly signal: LeaseSignal
   /** Its end may have stopped other work in the middle. */
   readonly hasCut?: boolean
@@ -121,6 +131,8 @@ export function outwards(from: Run | undefined, until?: (run: Run) => unknown): 
   for (let at = from; at && !until?.(at); at = at.outer) runs.push(at)
   return runs
 }
+
+export const isEarly = (end: LeaseEnd): boolean => end !== 'released' && end !== 'finished'
 
 export function noteEnd(run: Run, result: Promise<unknown>): void {
   const end = (value?: unknown): void => {

@@ -7,6 +7,7 @@ import type { Store } from '../stores/store.ts'
 import {
   CUT_SHORT,
   innermost,
+  isEarly,
   type LeaseEnd,
   LeaseEndedError,
   type LeaseSignal,
@@ -68,8 +69,6 @@ const OVERDUE_MS = 900_000
  * freeze, ends the lease and renews nothing.
  */
 export class Lease {
-  /** It has ended before its time, or has aborted a signal that somebody had taken. */
-  hasCut = false
   readonly #held: Held
   readonly #grantedAt: ClockReading
   readonly #around = innermost('operations')
@@ -87,6 +86,7 @@ export class Lease {
   /** Made when somebody asks for the signal: most leases end unwatched, and an `AbortSignal` and an error's stack cost more than the rest. */
   #controller: AbortController | undefined
   #isSilent = false
+  #hasCut = false
 
   constructor(held: Held, { expiresAtMs, sentAt, answeredAt }: Grant) {
     this.#held = held
@@ -107,9 +107,25 @@ export class Lease {
     return this.#isPaused || this.#end !== undefined
   }
 
+  /** It has ended before its time, or has aborted a signal that somebody had taken. */
+  get hasCut(): boolean {
+    this.#look()
+    return this.#hasCut
+  }
+
+  /** A freeze may stop the clock of the timers, so the next tick can be far away. */
+  #look(): void {
+    const end = !this.isClosed && this.#endAt(this.#now())
+    if (end) this.finish(end)
+  }
+
   get signal(): LeaseSignal {
+    this.#look()
     if (!this.#controller) {
       this.#controller = new AbortController()
+      this.#controller.signal.throwIfAborted = () => {
+        if (this.signal.aborted) throw this.signal.reason
+      }
       if (this.#end && !this.#isSilent) this.#controller.abort(this.endedError())
     }
     return this.#controller.signal
@@ -195,16 +211,16 @@ export class Lease {
     this.pause()
     this.#end = end
     if (end === 'expired') this.#reportLoss(end)
-    if (end !== 'released' && end !== 'finished') this.cutShort()
+    if (isEarly(end)) this.cutShort()
     this.#held.onEnd?.()
     if (this.#isSilent || !this.#controller) return
-    this.hasCut = true
+    this.#hasCut = true
     this.#controller.abort(this.endedError())
   }
 
   /** Tells the operations around it: what their functions throw or return may show nothing of this signal. */
   cutShort(): void {
-    this.hasCut = true
+    this.#hasCut = true
     for (const { operation } of [this.#held, ...outwards(this.#around)]) operation?.[CUT_SHORT]?.()
   }
 
@@ -275,13 +291,9 @@ export class Lease {
   }
 
   #tick(): void {
+    this.#look()
     if (this.isClosed) return
     const now = this.#now()
-    const end = this.#endAt(now)
-    if (end) {
-      this.finish(end)
-      return
-    }
     if (!this.#isOverdue && !this.#held.limit.isSet && this.ageMs(now) >= OVERDUE_MS) {
       this.#isOverdue = true
       this.#held.report('overdue', { durationMs: this.ageMs(now) })

@@ -1,6 +1,6 @@
 import { isAlonceError } from '../errors.ts'
 import type { OnEvent } from '../events.ts'
-import { comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
+import { anyOf, comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
 import { type KeyPart, lockKey } from '../records/key.ts'
 import { obstacle } from '../records/lock-rules.ts'
 import type { AlonceRecord, Fence } from '../records/record.ts'
@@ -101,7 +101,7 @@ async function stand(request: LockRequest): Promise<Acquisition | 'unavailable' 
 /** For how long it has led, in milliseconds. */
 async function lead(lock: LeasedLock, handler: LeaderHandler, request: LockRequest): Promise<number> {
   const sinceMs = monotonic(request)
-  const over = request.signal ? AbortSignal.any([lock.signal, request.signal]) : lock.signal
+  const over = request.signal ? anyOf([lock.signal, request.signal]) : lock.signal
   // At once: it may be what stops the work, and another leads in a moment.
   const told = untilAborted(request, lock.signal).then(() => {
     const end = lock.signal.reason

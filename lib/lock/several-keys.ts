@@ -1,5 +1,5 @@
 import { type AlonceError, configInvalid } from '../errors.ts'
-import type { LeaseSignal } from '../lease/ended.ts'
+import { anyOf, type LeaseSignal } from '../lease/ended.ts'
 import type { Fence } from '../records/record.ts'
 import type { Fenced, FencedOptions, FencedWrite } from './fenced.ts'
 import type { HeldLock } from './lock.ts'
@@ -76,7 +76,9 @@ class LockSet implements HeldLock {
     throw ofEach('owner', 'locks')
   }
   get signal(): LeaseSignal {
-    this.#signal ??= AbortSignal.any(this.locks.map((lock) => lock.signal))
+    // Each looks at the clocks when it is asked for.
+    const signals = this.locks.map((lock) => lock.signal)
+    this.#signal ??= anyOf(signals)
     return this.#signal
   }
   get hasCut(): boolean {

@@ -1,7 +1,8 @@
 import { checkCall, checkWrappable, readable } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
+import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { isStillRead } from '../lease/ended.ts'
-import type { LambdaContext } from '../lease/invocation.ts'
+import { findContext } from '../lease/invocation.ts'
 import type { KeyPart } from '../records/key.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { lockHeld } from './acquire.ts'
@@ -61,11 +62,24 @@ export function settingsFor<A extends readonly unknown[]>(event: unknown, settin
 export async function enter<A extends readonly unknown[]>(
   settings: LockSettings<A>,
   key: KeyPart,
-  context: LambdaContext | undefined,
+  given: object | undefined,
 ): Promise<Entered> {
+  const context = findContext([given])
   const requests = lockRequests(settings, key, context)
   const own = ownLock(requests, context)
   if (own) throw heldByCaller(own) // with `skip` too: a job that is wrapped twice would never run
+  const around = leasesAround(given)
+  const entered = await take(settings, requests)
+  const end = earlyEndOf(around)
+  if (!end) return entered
+  if (entered.as === 'holder') await entered.lock[Symbol.asyncDispose]()
+  throw end
+}
+
+async function take<A extends readonly unknown[]>(
+  settings: LockSettings<A>,
+  requests: ReturnType<typeof lockRequests>,
+): Promise<Entered> {
   try {
     const outcome = await acquireAll(requests)
     if (outcome.lock) return { as: 'holder', lock: outcome.lock }

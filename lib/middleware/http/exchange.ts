@@ -26,6 +26,8 @@ export interface Answers<A> {
 export interface Exchange<A> {
   readonly asked: Asked
   readonly context: LambdaContext | undefined
+  /** Aborts when the client hangs up, and with it whatever the handler has passed it to. */
+  readonly signal?: AbortSignal | undefined
   readonly answers: Answers<A>
   readonly run: () => A | Promise<A>
 }
@@ -33,7 +35,7 @@ export interface Exchange<A> {
 export const REPLAYED = 'Idempotency-Replayed'
 
 /** One request from begin to end: the way of events and of `Request`s. What the handler throws comes out unchanged. */
-export async function exchange<A>(settings: HttpSettings, { asked, context, answers, run }: Exchange<A>): Promise<A> {
+export async function exchange<A>(settings: HttpSettings, { asked, context, signal, answers, run }: Exchange<A>): Promise<A> {
   const { plan } = settings
   if (asked.key.is === 'invalid') {
     reporter(plan, `once/${escapePart(plan.operation)}/?`)('rejected', { code: 'KEY_INVALID' })
@@ -58,7 +60,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, answ
     case 'unprotected':
       return await runWithin(begun.handle, run)
     case 'run':
-      return finish(begun.attempt, { answers, run, refuse, stores: settings.stores })
+      return finish(begun.attempt, { answers, run, refuse, signal, stores: settings.stores })
   }
 }
 
@@ -85,14 +87,12 @@ async function keptOf<A>(value: unknown, answers: Answers<A>, source: 'onCrash' 
   return keeping.kept
 }
 
-interface Finish<A> {
-  readonly answers: Answers<A>
-  readonly run: () => A | Promise<A>
+interface Finish<A> extends Pick<Exchange<A>, 'answers' | 'run' | 'signal'> {
   readonly refuse: (error: unknown) => A
   readonly stores: (statusCode: number) => boolean
 }
 
-async function finish<A>(attempt: Attempt, { answers, run, refuse, stores }: Finish<A>): Promise<A> {
+async function finish<A>(attempt: Attempt, { answers, run, refuse, signal, stores }: Finish<A>): Promise<A> {
   /** What the handler has given to `transact` or `complete`. If that was written, it is the answer, whatever the handler returns. */
   let offered: { readonly answer: A; readonly kept: unknown } | undefined
   let reading: Promise<unknown> | undefined
@@ -107,6 +107,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, stores }: Fin
     transact: (items, result) => offer('transact', result, (kept) => attempt.transact(items, kept)),
     complete: (result, { within }) => offer('complete', result, (kept) => attempt.completeWithin(within, kept)),
   }
+  attempt.callersSignal = signal
   let answer: A
   try {
     answer = await runWithin(withWriting(attempt.handle, writing), run)
@@ -133,7 +134,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, stores }: Fin
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */
 const withWriting = (handle: Operation, writing: Writing): Operation =>
-  Object.defineProperties({} as Operation, {
+  Object.create(Object.getPrototypeOf(handle), {
     ...Object.getOwnPropertyDescriptors(handle),
     ...Object.getOwnPropertyDescriptors(writing),
   })

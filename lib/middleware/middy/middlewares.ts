@@ -4,7 +4,6 @@ import type { Attempt } from '../../idempotency/attempt.ts'
 import { beginOperation } from '../../idempotency/once.ts'
 import type { Operation } from '../../idempotency/operation.ts'
 import { type IdempotencyOptions, planOf } from '../../idempotency/options.ts'
-import { findContext } from '../../lease/invocation.ts'
 import type { HeldLock, Lock } from '../../lock/lock.ts'
 import { type LockOptions, lockSettings } from '../../lock/options.ts'
 import { enter, type Protected, settingsFor } from '../../lock/with-lock.ts'
@@ -119,7 +118,7 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
   async function lockedMiddlewareBefore(request: MiddyRequest): Promise<void> {
     checkCall(request.event, request.context)
     const part = typeof key === 'function' ? key(request.event) : key
-    const entered = await enter(settingsFor(request.event, settings), part, findContext([request.context]))
+    const entered = await enter(settingsFor(request.event, settings), part, request.context)
     switch (entered.as) {
       case 'skipped':
         return answerEarly(request, undefined)

@@ -1,6 +1,15 @@
 import { once } from 'node:events'
 import middy from '@middy/core'
-import { AlonceError, currentOperation, electLeader, type Operation, releaseAll, withIdempotency, withLock } from 'alonce'
+import {
+  AlonceError,
+  acquireLock,
+  currentOperation,
+  electLeader,
+  type Operation,
+  releaseAll,
+  withIdempotency,
+  withLock,
+} from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
@@ -253,6 +262,109 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     await s.world.advance(LEASE + GRACE)
     expect((await post()).status).toBe(409)
   })
+
+  test('I45 by a client that hangs up stays held', async () => {
+    const s = await stage(backend)
+    const { key, ...options } = base(s.actor())
+    const client = new AbortController()
+    const charge = () => {
+      client.abort('Client connection prematurely closed.')
+      return new Response(null, { status: 500 })
+    }
+    const pay = fetchIdempotency(charge, { ...options, onCrash: 'hold' })
+    const post = (signal: AbortSignal | null) =>
+      s.world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': key }, signal })))
+    expect([(await post(client.signal)).status, (await post(null)).status]).toEqual([500, 409])
+  })
+
+  test('I45 by an HTTP operation around it stays held', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const handler = () => {
+      const around = currentOperation()
+      return withIdempotency(options, () => untilAborted(around))
+    }
+    const order = fetchIdempotency(handler, { store: options.store, operation: 'order', timeoutMs: 500 })
+    await s.world.run(outcome(order(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } }))))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I45 in a step, by the release that its failing sibling brings about, stays held', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const order = ({ checkpoint }: Operation) =>
+      withLock({ store: options.store, key: 'account' }, (lock) =>
+        Promise.all([checkpoint('charge', () => untilAborted(lock)), declined()]),
+      )
+    await s.world.run(outcome(withIdempotency(options, order)))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test.each(['functions', 'middy'])(
+    'I52 while it waits for its lock does not start, and leaves the lock free: %s',
+    async (entrance) => {
+      const s = await stage(backend)
+      const options = { ...base(s.actor()), key: () => 'p1', timeoutMs: 500 }
+      const lock = { store: options.store, key: 'account' }
+      const busy = await s.world.run(acquireLock(lock))
+      let charges = 0
+      const charge = async () => ++charges
+      const call = outcome(
+        entrance === 'middy'
+          ? middy(charge).use(idempotent(options)).use(locked(lock))({}, {} as never)
+          : withIdempotency(options, () => withLock(lock, charge)),
+      )
+      await s.world.advance(1000)
+      await s.world.run(busy.release())
+      expect(await s.world.run(call)).toMatchObject({ error: { reason: 'deadline' } })
+      expect(await s.world.run(withLock({ ...lock, waitMs: 0 }, charge))).toBe(1)
+    },
+  )
+
+  test('I52 by the end of its lock while it waits for its record does not start, and is not held', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold', waitMs: 5000 } as const
+    const first = outcome(withIdempotency(options, () => sleep(options.store.runtime.timer, 1000).then(declined)))
+    await s.world.advance(100)
+    const second = withLock({ store: options.store, key: 'account', timeoutMs: 500 }, () =>
+      withIdempotency(options, () => 'unlocked'),
+    )
+    expect(await s.world.run(outcome(second))).toMatchObject({ error: { reason: 'deadline' } })
+    await first
+    expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe('ran')
+  })
+
+  test('but what tidies up after the abort does start', async () => {
+    const s = await stage(backend)
+    const options = base(s.actor())
+    const call = withLock({ store: options.store, key: 'account', timeoutMs: 500 }, (lock) =>
+      untilAborted(lock).catch(() => withIdempotency(options, () => 'refunded')),
+    )
+    expect(await s.world.run(call)).toBe('refunded')
+  })
+
+  test.each(['anew', 'before'])(
+    'I7 by a pause hears of it from a signal taken %s, though no timer has fired yet',
+    async (when) => {
+      const s = await stage(backend)
+      const a = s.actor()
+      const begun = Promise.withResolvers<Operation>()
+      const call = outcome(
+        withIdempotency(base(a), (operation) => {
+          begun.resolve(operation)
+          return untilAborted(operation)
+        }),
+      )
+      const operation = await s.world.run(begun.promise)
+      const { signal } = operation
+      a.client.freeze()
+      await s.world.advance(LEASE + GRACE)
+      if (when === 'anew') expect(operation.signal.aborted).toBe(true)
+      else expect(() => signal.throwIfAborted()).toThrow(/expired/)
+      a.client.thaw()
+      await s.world.run(call)
+    },
+  )
 
   test('I52 is reconciled though it returns its failure', async () => {
     const s = await stage(backend)

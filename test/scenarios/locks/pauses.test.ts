@@ -9,12 +9,13 @@ describe.each(backends)('pauses and freezes, on $name', (backend) => {
     const [a, b] = [process(), process()]
     const slow = await world.run(acquireLock({ store: a.store, key: 'k', leaseMs: LEASE_MS, onEvent: a.onEvent }))
 
+    const { signal } = slow
     a.client.freeze()
     await world.advance(SURELY_OVER_MS)
     const next = await world.run(acquireLock({ store: b.store, key: 'k', leaseMs: LEASE_MS }))
 
     // A's code goes on before any of its timers has fired: it still is frozen as far as they go.
-    expect(slow.signal.aborted).toBe(false)
+    expect(signal.aborted).toBe(false)
     expect(() => slow.assertHeld()).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED', reason: 'expired' }))
     expect(slow.remainingMs()).toBe(0)
     expect(slow.signal.aborted).toBe(true)
