@@ -146,7 +146,7 @@ export class Attempt {
     if (this.#ended) return
     this.#ended = true
     if (this.claim.lease.end || readable(() => comesOfAbort(error))) this.isCutShort = true
-    if (this.#staysHeld()) return
+    if (this.#mustStayHeld()) return this.#abandon()
     const transacted = await this.#afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
@@ -156,13 +156,8 @@ export class Attempt {
   }
 
   /** A signal has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
-  #staysHeld(): boolean {
-    if (!this.claim.call.plan.hold || !this.#wasCutShort()) return false
-    this.#leave('unknown')
-    return true
-  }
-
-  #wasCutShort(): boolean {
+  #mustStayHeld(): boolean {
+    if (!this.claim.call.plan.hold) return false
     if (this.isCutShort || this.#checkpoints?.isCutShort || this.callersSignal?.aborted) return true
     // The function around may have failed first, as `Promise.all` does.
     return this.claim.call.around.some(hasCut) || runsAround().some((run) => !run.isOver && hasCut(run.lock ?? run.operation))
@@ -172,12 +167,13 @@ export class Attempt {
   async failForGood(error: unknown): Promise<void> {
     if (this.#ended) return
     this.#ended = true
-    await this.#storeError(error)
+    await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
   }
 
   async #storeError(error: unknown): Promise<void> {
     await this.#checkpoints?.settle()
-    await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
+    if (this.#mustStayHeld()) this.#leave('unknown')
+    else await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
   }
 
   /** Gives the record back, whatever the policy: for a function that was never called. Never throws. */
@@ -280,7 +276,8 @@ export class Attempt {
     // Another attempt would take a step again that is still under way: a charge beside one that has failed.
     const isSettled = (await this.#checkpoints?.settle()) ?? true
     if (!isSettled) this.#leave('still-running')
-    else if (!this.#staysHeld()) await this.#sendAbandon(code, error)
+    else if (this.#mustStayHeld()) this.#leave('unknown')
+    else await this.#sendAbandon(code, error)
   }
 
   #leave(reason: 'still-running' | 'unknown'): void {

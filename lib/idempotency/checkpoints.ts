@@ -67,6 +67,7 @@ export class Checkpoints {
     this.#isOver = true
     // A map's iterator also comes to the steps that begin within these meanwhile.
     for (const step of this.#own.values()) await Promise.race([this.#claim.over, step]).catch(() => undefined)
+    if (this.isCutShort) this.#claim.lease.cutShort()
     await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))
     return this.#own.size === 0 || (this.#unsent.size === 0 && this.#claim.lease.end === undefined)
   }

@@ -152,6 +152,8 @@ function withoutStore(call: Call, { error, timing }: BeginOutcome & { kind: 'una
     report('rejected', { code: error.code, ...timing.elapsed() })
     throw error
   }
+  const end = earlyEndOf(call.around)
+  if (end) throw end
   report('run-unprotected', { reason: 'store-unavailable', code: error.code, ...timing.elapsed() })
   return { kind: 'unprotected', handle: unprotectedHandle(plan, key) }
 }

@@ -56,11 +56,18 @@ export class LeaseEndedError extends AlonceError {
 export const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */
-export function comesOfAbort(error: unknown, depth = 8): boolean {
-  if (isAlonceError(error)) return error instanceof LeaseEndedError
-  const { name, cause } = Object(error) as Partial<Error>
-  return ABORTS.includes(name) || name === 'TimeoutError' || (depth > 0 && comesOfAbort(cause, depth - 1))
+export function comesOfAbort(thrown: unknown): boolean {
+  const found = new Set([thrown])
+  for (const error of found) {
+    const { name, cause, errors } = Object(error) as Partial<AggregateError>
+    if (error instanceof LeaseEndedError || ABORTS.includes(name) || name === 'TimeoutError') return true
+    if (!isAlonceError(error) && found.size < MAX_CAUSES) for (const one of [cause, errors].flat()) found.add(one)
+  }
+  return false
 }
+
+/** A getter may make a new one each time. */
+const MAX_CAUSES = 10_000
 
 /** An `AbortSignal` whose reason says what ended the lease. */
 export interface LeaseSignal extends AbortSignal {
@@ -69,7 +76,13 @@ export interface LeaseSignal extends AbortSignal {
 
 /** As `AbortSignal.any`, and `throwIfAborted` still makes leases look at the clocks. */
 export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
-  const any = AbortSignal.any([...signals])
+  // Not Node's own: it keeps one with a listener for as long as its sources live, and these would live as long as it does.
+  const controller = new AbortController()
+  const any = controller.signal
+  for (const signal of signals) {
+    if (signal.aborted) controller.abort(signal.reason)
+    signal.addEventListener('abort', () => controller.abort(signal.reason), { signal: any })
+  }
   any.throwIfAborted = () => {
     if (any.aborted) throw any.reason
     for (const signal of signals) signal.throwIfAborted()

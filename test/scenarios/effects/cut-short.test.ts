@@ -11,6 +11,7 @@ import {
   withLock,
 } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
+import { memoryStore } from 'alonce/memory'
 import { idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
@@ -164,6 +165,8 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
       new Error('failed', { cause: new DOMException('', 'TimeoutError') }),
       { error: { code: 'IN_PROGRESS' } },
     ],
+    ['one of several', new AggregateError([new Error(), AbortSignal.abort().reason]), { error: { code: 'IN_PROGRESS' } }],
+    ['one of several causes', new Error('failed', { cause: [AbortSignal.abort().reason] }), { error: { code: 'IN_PROGRESS' } }],
     ['what Axios makes of an abort', new DOMException('', 'CanceledError'), { error: { code: 'IN_PROGRESS' } }],
     [
       'but not the time-out of a store',
@@ -332,6 +335,39 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(outcome(second))).toMatchObject({ error: { reason: 'deadline' } })
     await first
     expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe('ran')
+  })
+
+  const timedOut = () => Promise.reject(new DOMException('', 'TimeoutError'))
+
+  test('I45 by a time-out keeps its lease until its other steps have ended', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: { reconcile: () => 'retry' as const } }
+    const charge = () => sleep(options.store.runtime.timer, 3 * LEASE)
+    const first = outcome(withIdempotency(options, ({ checkpoint }) => Promise.all([checkpoint('charge', charge), timedOut()])))
+    await s.world.advance(2 * LEASE)
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    await s.world.run(first)
+  })
+
+  test.each(['beside a final error', 'of an operation within it'])('I45 in a step %s stays held', async (where) => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold', onError: 'store' } as const
+    const charge = () => sleep(options.store.runtime.timer, 100).then(timedOut)
+    const order = ({ checkpoint }: Operation) => Promise.all([checkpoint('charge', charge), declined()])
+    const nested = () => withIdempotency({ store: options.store, operation: 'order', key: 'o1' }, order)
+    await s.world.run(outcome(withIdempotency(options, where === 'beside a final error' ? order : nested)))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I33 by the end of its lock while its store does not answer does not run unprotected', async () => {
+    const s = await stage(backend)
+    const options = base(s.actor())
+    const store = memoryStore({ runtime: options.store.runtime })
+    store.execute = () => sleep(store.runtime.timer, 1000).then(() => Promise.reject(new AlonceError('STORE_UNAVAILABLE', '')))
+    const call = withLock({ store: options.store, key: 'account', timeoutMs: 500 }, () =>
+      withIdempotency({ ...options, store, onStoreUnavailable: 'run-unprotected' }, () => 'unlocked'),
+    )
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { reason: 'deadline' } })
   })
 
   test('but what tidies up after the abort does start', async () => {
