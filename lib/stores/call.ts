@@ -19,6 +19,8 @@ export class Call {
   at: ClockReading
   /** A write of this command was sent whose outcome we don't know. */
   resent: boolean
+  /** Of the record that it is about. An error names it when the store has refused, so that nobody takes that for an outage. */
+  key: string | undefined
 
   constructor(runtime: Runtime, totalTimeoutMs: number, options: SendOptions) {
     this.runtime = runtime

@@ -5,6 +5,7 @@ import type { Moment } from '../../records/time.ts'
 import type { Call } from '../call.ts'
 import type { ConditionalWrite } from './expression.ts'
 import type { Rules } from './item.ts'
+import { isConflict } from './resend.ts'
 import type { HeadItem } from './table.ts'
 
 interface Task {
@@ -43,8 +44,7 @@ export class CommandRun {
     try {
       return await this.#run(seen)
     } catch (error) {
-      // DynamoDB answers, and the record's owner is at work: that is no outage.
-      const isLocked = isAlonceError(error) && (error.cause as Error | undefined)?.name === 'TransactionConflictException'
+      const isLocked = isAlonceError(error) && isConflict(error.cause)
       throw isLocked ? contended(this.#task.command.key, this.#task.call, error.cause) : error
     }
   }

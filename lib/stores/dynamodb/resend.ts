@@ -67,10 +67,10 @@ export class RetryingSender {
         if (request.writes && mayBeApplied(verdict, log)) call.resent = true
         if (verdict.kind === 'refused') return { refused: true, item: verdict.item, by: verdict.by }
         if (verdict.kind === 'fatal' || (verdict.kind === 'skewed' && skewed)) {
-          throw call.resent ? unavailable(tableName, true, verdict.error) : verdict.error
+          throw fatal(verdict.error, call)
         }
         skewed ||= verdict.kind === 'skewed'
-        cause = error
+        if (!isConflict(cause)) cause = error
         if (sending < maxAttempts && (await this.#pause(sending, call))) continue
         break
       }
@@ -124,6 +124,15 @@ export class RetryingSender {
 /** A request that failed for good was not applied. Earlier ones that had no answer may have been. */
 const mayBeApplied = (verdict: Verdict, log: RequestLog): boolean =>
   verdict.kind === 'fatal' ? log.isRepeated : log.isUnsure || (verdict.kind === 'again' && verdict.sent)
+
+/** DynamoDB answers, and the record's owner is at work: that is no outage, whatever becomes of later sendings. */
+export const isConflict = (error: unknown): boolean => (error as Error | undefined)?.name === 'TransactionConflictException'
+
+/** After a write that may have been applied, the caller has to hear that above all. */
+const fatal = (error: AlonceError, { key, resent }: Call): AlonceError =>
+  resent || error.code === 'STORE_UNAVAILABLE'
+    ? new AlonceError('STORE_UNAVAILABLE', error.message, { key, cause: resent ? error : error.cause, maybeApplied: resent })
+    : error
 
 export const unavailable = (tableName: string, maybeApplied: boolean, cause: unknown): AlonceError =>
   new AlonceError('STORE_UNAVAILABLE', `DynamoDB's table "${tableName}" did not answer in time. Try again later.`, {

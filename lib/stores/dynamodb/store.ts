@@ -168,6 +168,7 @@ class DynamoDBStore implements Store {
   }
 
   #head(key: RecordKey, call: Call): HeadItem {
+    call.key = key
     return new HeadItem(this.#table, { key, rules: this.#rulesFor(key), call })
   }
 

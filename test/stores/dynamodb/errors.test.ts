@@ -153,6 +153,21 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(told).toEqual(['STORE_UNAVAILABLE', 'STORE_UNAVAILABLE'])
   })
 
+  test.each([
+    ['InternalServerError', 'AccessDeniedException'],
+    ['TransactionConflictException', 'InternalServerError'],
+    ['InvalidIdentityTokenException', 'InvalidIdentityTokenException'],
+  ])('I33 %s and then %s is no outage', async (first, later) => {
+    const { world, server, store } = await stage()
+    const names = [first]
+    server.answer = () => {
+      const name = names.shift() ?? later
+      return { status: name === 'InternalServerError' ? 500 : 400, body: body(name, 'no') }
+    }
+    const call = withIdempotency({ store, ...operation, onStoreUnavailable: 'run-unprotected' }, () => 'ran')
+    await expect(world.run(call)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
   test('V6 an internal error may hide that it was applied: a refusal after it is no loss', async () => {
     const { world, server, store } = await stage()
     let failures = 1
