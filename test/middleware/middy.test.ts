@@ -108,3 +108,7 @@ describe('context.alonce', () => {
     expect(await pointing({ id: 'p1' }, {})).toBe('seen')
   })
 })
+
+test('the plugin refuses an early middy 6, which does not show it the request', () => {
+  expect(() => aloncePlugin().requestStart?.(undefined as never)).toThrow(/6\.4\.5/)
+})

@@ -26,7 +26,6 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
   checkHooks(config)
   /** From `beforeHandler` to middy's reading of the handler's arguments: one synchronous stretch, so of one request only. */
   let handlerIsNext = false
-  let watches = false
   const takeTurn = (): boolean => {
     const turn = handlerIsNext
     handlerIsNext = false
@@ -34,8 +33,8 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
   }
   const hooks: PluginConfig = {
     requestStart(request) {
-      watches = typeof request === 'object'
-      if (watches) watch(request as MiddyRequest, takeTurn)
+      if (!request) throw configInvalid('config', 'of aloncePlugin needs middy 6.4.5 or later: update @middy/core.')
+      watch(request as MiddyRequest, takeTurn)
       config.requestStart?.(request)
     },
     beforeHandler() {
@@ -52,8 +51,7 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
   }
   const { timeoutEarlyResponse } = config
   if (!timeoutEarlyResponse) return { ...config, ...hooks }
-  const marked = marking(timeoutEarlyResponse)
-  return { ...config, ...hooks, timeoutEarlyResponse: () => (watches ? marked() : timeoutEarlyResponse()) }
+  return { ...config, ...hooks, timeoutEarlyResponse: marking(timeoutEarlyResponse) }
 }
 
 function checkHooks(config: PluginConfig): void {
