@@ -21,7 +21,9 @@ export interface KeyParts {
 export function onceKey(operation: string, parts: KeyParts): RecordKey {
   // Canonical texts are prefix-free, so the two can't run into each other.
   const scope = Object.hasOwn(parts, 'scope') ? `s${canonicalScope(parts.scope)}` : ''
-  return `once/${escapePart(operation)}/${sha256(`${scope}k${canonicalKey(parts.key)}`)}` as RecordKey
+  // What `fetch` and templates make of a key that is not set: all such requests would be one.
+  const key = parts.key === 'undefined' || parts.key === 'null' ? undefined : parts.key
+  return `once/${escapePart(operation)}/${sha256(`${scope}k${canonicalKey(key)}`)}` as RecordKey
 }
 
 function canonicalScope(scope: KeyPart): string {

@@ -81,12 +81,15 @@ function encode(part: KeyPart, depth: number): string {
   return `${typeof part}${text.length}:${text}`
 }
 
+/** Of whichever realm: Jest runs tests in one of its own. */
+const isObjectPrototype = (prototype: unknown): boolean => Object.hasOwn(prototype as object, 'isPrototypeOf')
+
 function encodeObject(part: { readonly [name: string]: KeyPart }, depth: number): string {
   const prototype: unknown = Object.getPrototypeOf(part)
   if (part instanceof Promise) {
     throw new AlonceError('KEY_INVALID', 'A key may not be a promise: return it from a function that is not async.')
   }
-  if (prototype !== Object.prototype && prototype !== null) {
+  if (prototype !== null && !isObjectPrototype(prototype)) {
     throw new AlonceError(
       'KEY_INVALID',
       'A key may hold plain objects only: turn dates and class instances into strings or numbers.',

@@ -1,9 +1,18 @@
+import { runInNewContext } from 'node:vm'
 import { describe, expect, test } from 'vitest'
 import { downstreamKeyOf, fingerprintOf, onceKey } from '../../lib/idempotency/key.ts'
 
 describe('the record’s key', () => {
   test('shows the operation, and a hash of scope and key', () => {
     expect(onceKey('charge', { key: 'p1' })).toMatch(/^once\/charge\/[\w-]{43}$/)
+  })
+
+  test.each(['undefined', 'null'])('I20 is missing where a client has made the text "%s" of it', (key) => {
+    expect(() => onceKey('charge', { key })).toThrow(expect.objectContaining({ code: 'KEY_MISSING' }))
+  })
+
+  test('may be a plain object of another realm, as under Jest', () => {
+    expect(onceKey('charge', { key: runInNewContext('({ id: 1 })') })).toBe(onceKey('charge', { key: { id: 1 } }))
   })
 
   test('escapes the operation, so that it never runs into the hash', () => {
