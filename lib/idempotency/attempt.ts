@@ -11,7 +11,7 @@ import { Checkpoints } from './checkpoints.ts'
 import { type Claim, Delivery, type Details } from './claim.ts'
 import { downstreamKeyOf } from './key.ts'
 import { checkedName, type Operation, type OwnedOperation } from './operation.ts'
-import { MAX_LEASE_MS, type Plan } from './options.ts'
+import { type ErrorPolicy, MAX_LEASE_MS, type Plan } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { completeInTransaction, completeWithin, type TransactionOutcome } from './transact.ts'
 
@@ -22,8 +22,8 @@ const SLOW_BYTES_PER_MS = 100
 
 type Completion = Replies['once.complete']['outcome']
 
-/** What becomes of a value: it is stored, it counts as a failure and the next call runs, or it is known that it can't be stored. */
-type ResultPolicy = 'store' | 'retry' | 'unstorable'
+/** What becomes of a value: it is stored, it counts as a failure and the next call runs, as a crash, or it can't be stored. */
+export type ResultPolicy = ErrorPolicy | 'unstorable'
 
 /** What a call is to do. */
 export type CallDecision =
@@ -43,8 +43,6 @@ export class Attempt {
   readonly handle: Operation
   /** A signal has aborted while the function ran: its own, or that of a lock or an operation within it. */
   isCutShort = false
-  /** One that the host gives to the function. */
-  callersSignal: AbortSignal | undefined
   #checkpoints: Checkpoints | undefined
   #ended = false
   #transaction: Promise<TransactionOutcome> | undefined
@@ -102,7 +100,7 @@ export class Attempt {
   async complete(value: unknown, policy: ResultPolicy = this.#policyFor(value)): Promise<unknown> {
     if (this.#ended) return value
     this.#ended = true
-    if (this.claim.lease.end) this.isCutShort = true
+    if (this.claim.lease.end || policy === 'hold') this.isCutShort = true
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const transacted = await this.#afterTransaction()
@@ -119,7 +117,7 @@ export class Attempt {
       // The function's word counts: it may have caught the failure of its transaction, and says so.
       if (ending === 'unknown') return value
     }
-    if (policy === 'retry') {
+    if (policy === 'retry' || policy === 'hold') {
       await this.#abandon()
       return value
     }
@@ -150,7 +148,9 @@ export class Attempt {
     const transacted = await this.#afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
-    if (isOpen && this.#isFinal(error)) await this.#storeError(error)
+    const policy = this.#errorPolicyFor(error)
+    if (policy === 'hold') this.isCutShort = true
+    if (isOpen && policy === 'store') await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
   }
@@ -158,7 +158,7 @@ export class Attempt {
   /** A signal has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
   #mustStayHeld(): boolean {
     if (!this.claim.call.plan.hold) return false
-    if (this.isCutShort || this.#checkpoints?.isCutShort || this.callersSignal?.aborted) return true
+    if (this.isCutShort || this.#checkpoints?.isCutShort || this.claim.call.signals.some(({ aborted }) => aborted)) return true
     // The function around may have failed first, as `Promise.all` does.
     return this.claim.call.around.some(hasCut) || runsAround().some((run) => !run.isOver && hasCut(run.lock ?? run.operation))
   }
@@ -193,13 +193,14 @@ export class Attempt {
 
   /** The function has run when this is asked: a judge that throws must not make it run again. */
   #policyFor(value: unknown): ResultPolicy {
-    const { storeWhen } = this.claim.call.plan
-    return !storeWhen || askHook('storeWhen', () => storeWhen(value), true) ? 'store' : 'retry'
+    const { storeWhen, onFailure } = this.claim.call.plan
+    return !storeWhen || askHook('storeWhen', () => storeWhen(value), true) ? 'store' : onFailure
   }
 
-  #isFinal(error: unknown): boolean {
+  #errorPolicyFor(error: unknown): ErrorPolicy {
     const { onError, onUnstorable } = this.claim.call.plan
-    return hasRun(error) ? onUnstorable === 'hold' : onError(error) === 'store'
+    if (!hasRun(error)) return onError(error)
+    return onUnstorable === 'hold' ? 'store' : 'retry'
   }
 
   async #encoded(value: unknown): Promise<StoredResult | UnstorableCode> {

@@ -22,6 +22,8 @@ export interface Call {
   /** The operation that a middleware has begun around this call. */
   readonly outer: OwnedOperation | undefined
   readonly around: readonly Signalling[]
+  /** Among the arguments, where a hold depends on them. */
+  readonly signals: readonly AbortSignal[]
   readonly startedAt: ClockReading
   /** Of the invocation. */
   readonly limit: TimeLimit

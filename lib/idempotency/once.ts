@@ -1,6 +1,6 @@
 import { checkCall, checkOnce, refuseInstance } from '../check.ts'
 import { configInvalid, isAlonceError } from '../errors.ts'
-import { earlyEndOf, leasesAround } from '../lease/around.ts'
+import { earlyEndOf, leasesAround, signalsAmong } from '../lease/around.ts'
 import { isStillRead } from '../lease/ended.ts'
 import { findContext, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
 import { escapePart, type KeyPart } from '../records/key.ts'
@@ -130,6 +130,7 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
       traceparent,
       outer: exposedIn(given ?? context),
       around: leasesAround(given ?? context),
+      signals: plan.hold ? signalsAmong(args) : [],
       startedAt,
       limit,
       report: reporter(plan, key, label),

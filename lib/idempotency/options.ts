@@ -11,7 +11,7 @@ import { DAY_MS } from '../records/time.ts'
 import { type Store, storeOption } from '../stores/store.ts'
 import { type Codec, jsonCodec } from './result-encoding.ts'
 
-export type ErrorPolicy = 'retry' | 'store'
+export type ErrorPolicy = 'retry' | 'store' | 'hold'
 
 /** How an operation is made idempotent. `A` is what the key, scope and fingerprint are computed from: the arguments. */
 export interface IdempotencyOptions<A extends readonly unknown[] = readonly unknown[]> {
@@ -63,7 +63,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /**
    * What an error of the function means. `retry` (default): the record is given back, the next call runs. `store`: the
    * error is final and thrown again, with its name, message, `code`, `statusCode`, `expose` and `headers`. Errors of Alonce and aborts
-   * (`AbortError`) are never final unless a function says so.
+   * (`AbortError`) are never final unless a function says so. `hold`: nobody knows what it has done, so `onCrash` decides. Given as
+   * a word, it needs `onCrash`, and covers failures that are values too: a 5xx, or what `storeWhen` refuses.
    */
   readonly onError?: ErrorPolicy | ((error: unknown) => ErrorPolicy) | undefined
   /**
@@ -115,6 +116,8 @@ export interface Plan {
   readonly retainMs: number
   readonly storeWhen: ((result: unknown) => boolean) | undefined
   readonly onError: (error: unknown) => ErrorPolicy
+  /** The same for a failure that is a value. */
+  readonly onFailure: 'retry' | 'hold'
   readonly hold: boolean
   readonly reconcile: Reconcile | undefined
   readonly onStoreUnavailable: 'reject' | 'run-unprotected'
@@ -152,7 +155,8 @@ export function planOf<A extends readonly unknown[]>(options: IdempotencyOptions
     signal: abortSignal('signal', options.signal),
     retainMs: rounded('retainMs', options.retainMs, [1, MAX_RETAIN_MS]) ?? DAY_MS,
     storeWhen: synchronous('storeWhen', options.storeWhen, 'a function of the result'),
-    onError: errorPolicyOf(options.onError),
+    onError: errorPolicyOf(options),
+    onFailure: options.onError === 'hold' ? 'hold' : 'retry',
     ...crashPolicy(options.onCrash),
     onStoreUnavailable: oneOf('onStoreUnavailable', options.onStoreUnavailable, POLICIES) ?? 'reject',
     onUnstorable: oneOf('onUnstorable', options.onUnstorable, ['hold', 'retry']) ?? 'hold',
@@ -257,13 +261,15 @@ function labelOf<A extends readonly unknown[]>(given: IdempotencyOptions<A>['lab
   }
 }
 
-function errorPolicyOf(given: IdempotencyOptions['onError']): Plan['onError'] {
+function errorPolicyOf({ onError: given, onCrash = 'retry' }: Pick<IdempotencyOptions, 'onError' | 'onCrash'>): Plan['onError'] {
+  if (given === 'hold' && onCrash === 'retry') throw configInvalid('onError', '"hold" needs onCrash "hold" or { reconcile }.')
+  if (given === 'hold') return () => given
   const judge =
     typeof given === 'function'
       ? synchronous('onError', given)
-      : unlessUnfinished(oneOf('onError', given, ['retry', 'store']) ?? 'retry')
+      : unlessUnfinished(oneOf('onError', given, ['retry', 'store', 'hold']) ?? 'retry')
   // The handler's own error matters more than that of the function that judges it.
-  return (error) => askHook('onError', () => judge(error), 'retry')
+  return (error) => askHook('onError', () => judge(error), onCrash === 'retry' ? 'retry' : 'hold')
 }
 
 /** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */

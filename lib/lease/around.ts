@@ -1,3 +1,4 @@
+import { readable } from '../check.ts'
 import { innermost, isEarly, type LeaseEndedError, outwards, type Run, type Signalling } from './ended.ts'
 
 /** A middleware can't run the handler within its lock or operation: it puts the handles into the context. */
@@ -16,6 +17,10 @@ export function leasesAround(context?: object): readonly Signalling[] {
   const handles = [exposed?.lock, exposed?.operation, ...runsAround((run) => run.isOver).map((run) => run.lock ?? run.operation)]
   return handles.filter((handle): handle is Signalling => handle?.hasCut === false)
 }
+
+/** What a host or a caller hands to the function: middy's third argument, a `Request`, the signal of a lock. */
+export const signalsAmong = (args: readonly unknown[]): readonly AbortSignal[] =>
+  args.map((given) => readable(() => (given as Signalling).signal) ?? given).filter((one) => one instanceof AbortSignal)
 
 export const hasCut = (handle: Signalling | undefined): boolean => handle?.hasCut === true
 

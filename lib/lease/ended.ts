@@ -59,9 +59,9 @@ export const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 export function comesOfAbort(thrown: unknown): boolean {
   const found = new Set([thrown])
   for (const error of found) {
-    const { name, cause, errors } = Object(error) as Partial<AggregateError>
+    const { name, cause, errors, suppressed } = Object(error)
     if (error instanceof LeaseEndedError || ABORTS.includes(name) || name === 'TimeoutError') return true
-    if (!isAlonceError(error) && found.size < MAX_CAUSES) for (const one of [cause, errors].flat()) found.add(one)
+    if (!isAlonceError(error) && found.size < MAX_CAUSES) for (const one of [cause, errors, suppressed].flat()) found.add(one)
   }
   return false
 }

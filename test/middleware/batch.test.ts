@@ -5,7 +5,8 @@ import { memoryStore } from 'alonce/memory'
 import { locked } from 'alonce/middy'
 import type { DynamoDBRecord, KinesisStreamRecord } from 'aws-lambda'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { type RecordOutcome, readingFirst, runInOrder } from '../../lib/middleware/batch/runner.ts'
+import { readingFirst } from '../../lib/middleware/batch/reading-first.ts'
+import { type RecordOutcome, runInOrder } from '../../lib/middleware/batch/runner.ts'
 import { message, orderOf } from '../scenarios/batch/stage.ts'
 
 const context = { getRemainingTimeInMillis: () => 60_000 }

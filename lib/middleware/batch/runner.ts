@@ -6,12 +6,9 @@ import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
 import { type LambdaContext, TimeLimit } from '../../lease/invocation.ts'
-import type { Command, OnceBegin, Replies, SendOptions } from '../../records/command.ts'
-import { onceTransition } from '../../records/operation-rules.ts'
-import type { OnceRecord } from '../../records/record.ts'
 import { readClock } from '../../stores/server-clock.ts'
-import type { Store } from '../../stores/store.ts'
 import type { BatchSettings, RecordFailure, RecordHandler } from './options.ts'
+import { readingFirst } from './reading-first.ts'
 
 /** What Lambda wants to hear, when the trigger reports batch item failures. */
 export interface BatchResponse {
@@ -80,7 +77,7 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
     (orderKey) => orderKey !== undefined,
   )
   const known = source.isRetry(record) ? { ...plan, store: readingFirst(plan.store) } : plan
-  const run = (): Promise<void> => runRecord(known, { args: [record], context }, () => handler(record, context))
+  const run: Task['run'] = (mayStart) => runRecord(known, { args: [record], context, mayStart }, () => handler(record, context))
   return { orderKeys, run }
 }
 
@@ -118,9 +115,16 @@ function knownKey({ operation, key, scope }: Plan): string | undefined {
   }
 }
 
+class OutOfTime extends Error {}
+
 /** Its result is not kept: nobody is there to get it, and a record without one is small. */
-async function runRecord(plan: Plan, call: CallInput, handle: () => unknown): Promise<void> {
+async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStart'>, handle: () => unknown): Promise<void> {
   const begun = await beginOperation(plan, call)
+  // The store, or a wait for another attempt, may have taken the time.
+  if ((begun.kind === 'run' || begun.kind === 'unprotected') && !call.mayStart()) {
+    if (begun.kind === 'run') await begun.attempt.giveBack()
+    throw new OutOfTime()
+  }
   switch (begun.kind) {
     case 'replay':
       return
@@ -163,7 +167,7 @@ interface Task {
    */
   readonly orderKeys: readonly string[]
   /** Rejects when the record has failed. */
-  readonly run: () => Promise<void>
+  readonly run: (mayStart: () => boolean) => Promise<void>
 }
 
 /**
@@ -210,10 +214,10 @@ async function follow(ahead: readonly (Promise<RecordOutcome> | undefined)[], ta
   await way.slots.take()
   try {
     if (!way.mayStart()) return { as: 'out-of-time' }
-    await task.run()
+    await task.run(way.mayStart)
     return { as: 'done' }
   } catch (error) {
-    return { as: 'failed', error }
+    return error instanceof OutOfTime ? { as: 'out-of-time' } : { as: 'failed', error }
   } finally {
     way.slots.give()
   }
@@ -237,61 +241,5 @@ class Slots {
     const next = this.#waiting.shift()
     if (next) next()
     else this.#free++
-  }
-}
-
-type Begin = Replies['once.begin']
-
-/**
- * The store for a record that was delivered before, and so has probably run: a begin first reads, and only writes when it may
- * succeed. A refused write costs a write unit, a read half of one.
- *
- * What a read says of a refusal is what the transition itself says, so nothing is decided here that the store would decide
- * otherwise. All else goes to the store as it is, whatever it can do.
- */
-export function readingFirst(store: Store): Store {
-  const execute = async (command: Command, options: SendOptions = {}): Promise<unknown> =>
-    (command.type === 'once.begin' ? await refusal(store, command, options) : undefined) ?? store.execute(command, options)
-  return new Proxy(store, {
-    get: (target, name) => {
-      if (name === 'execute') return execute
-      const member: unknown = Reflect.get(target, name, target)
-      return typeof member === 'function' ? member.bind(target) : member
-    },
-  })
-}
-
-async function refusal(store: Store, command: OnceBegin, options: SendOptions): Promise<Begin | undefined> {
-  const record = await read(store, command, options)
-  if (!record) return undefined
-  const now = store.now()
-  // Without the store's time every lease seems live: only the store itself can decide.
-  if (record.status !== 'completed' && !Number.isFinite(now.earliest)) return undefined
-  const reply = onceTransition(record, command, { ...now, sentAtMs: now.latest, resent: false, seed: 0 }).reply as Begin
-  switch (reply.outcome) {
-    case 'in-progress':
-    case 'mismatch':
-    case 'completed':
-      return reply
-    case 'started':
-    case 'stale':
-      return undefined
-  }
-}
-
-/** A read that fails has changed nothing: there is no begin to give back. */
-async function read(store: Store, { key }: OnceBegin, options: SendOptions): Promise<OnceRecord | undefined> {
-  try {
-    const record = await store.read(key, options)
-    return record?.kind === 'once' ? record : undefined
-  } catch (cause) {
-    if (!isAlonceError(cause, 'STORE_UNAVAILABLE')) throw cause
-    // With its `key`, which tells a busy record from an outage.
-    throw new AlonceError('STORE_UNAVAILABLE', cause.message, {
-      cause,
-      key: cause.key,
-      retryAfterMs: cause.retryAfterMs,
-      maybeApplied: false,
-    })
   }
 }

@@ -1,5 +1,5 @@
 import { AlonceError, configInvalid } from '../../errors.ts'
-import type { Attempt, CallDecision } from '../../idempotency/attempt.ts'
+import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
 import { beginOperation } from '../../idempotency/once.ts'
 import { type Operation, runWithin } from '../../idempotency/operation.ts'
@@ -26,8 +26,6 @@ export interface Answers<A> {
 export interface Exchange<A> {
   readonly asked: Asked
   readonly context: LambdaContext | undefined
-  /** Aborts when the client hangs up, and with it whatever the handler has passed it to. */
-  readonly signal?: AbortSignal | undefined
   readonly answers: Answers<A>
   readonly run: () => A | Promise<A>
 }
@@ -35,7 +33,7 @@ export interface Exchange<A> {
 export const REPLAYED = 'Idempotency-Replayed'
 
 /** One request from begin to end: the way of events and of `Request`s. What the handler throws comes out unchanged. */
-export async function exchange<A>(settings: HttpSettings, { asked, context, signal, answers, run }: Exchange<A>): Promise<A> {
+export async function exchange<A>(settings: HttpSettings, { asked, context, answers, run }: Exchange<A>): Promise<A> {
   const { plan } = settings
   if (asked.key.is === 'invalid') {
     reporter(plan, `once/${escapePart(plan.operation)}/?`)('rejected', { code: 'KEY_INVALID' })
@@ -60,7 +58,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, sign
     case 'unprotected':
       return await runWithin(begun.handle, run)
     case 'run':
-      return finish(begun.attempt, { answers, run, refuse, signal, stores: settings.stores })
+      return finish(begun.attempt, { answers, run, refuse, settings })
   }
 }
 
@@ -87,12 +85,14 @@ async function keptOf<A>(value: unknown, answers: Answers<A>, source: 'onCrash' 
   return keeping.kept
 }
 
-interface Finish<A> extends Pick<Exchange<A>, 'answers' | 'run' | 'signal'> {
+interface Finish<A> {
+  readonly answers: Answers<A>
+  readonly run: () => A | Promise<A>
   readonly refuse: (error: unknown) => A
-  readonly stores: (statusCode: number) => boolean
+  readonly settings: HttpSettings
 }
 
-async function finish<A>(attempt: Attempt, { answers, run, refuse, signal, stores }: Finish<A>): Promise<A> {
+async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: Finish<A>): Promise<A> {
   /** What the handler has given to `transact` or `complete`. If that was written, it is the answer, whatever the handler returns. */
   let offered: { readonly answer: A; readonly kept: unknown } | undefined
   let reading: Promise<unknown> | undefined
@@ -107,7 +107,6 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, signal, store
     transact: (items, result) => offer('transact', result, (kept) => attempt.transact(items, kept)),
     complete: (result, { within }) => offer('complete', result, (kept) => attempt.completeWithin(within, kept)),
   }
-  attempt.callersSignal = signal
   let answer: A
   try {
     answer = await runWithin(withWriting(attempt.handle, writing), run)
@@ -116,7 +115,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, signal, store
     throw error
   }
   if (isStillRead(answer)) attempt.silence()
-  const { kept, policy, isStream } = await judged(answer, answers, stores)
+  const { kept, policy, isStream } = await judged(answer, answers, settings)
   // A transaction that the handler has not waited for must begin before the attempt ends.
   await reading?.catch(() => undefined)
   let outcome: unknown
@@ -143,16 +142,16 @@ type Writing = Pick<Operation, 'transact' | 'complete'>
 
 interface Judged {
   readonly kept: unknown
-  readonly policy: 'store' | 'retry' | 'unstorable'
+  readonly policy: ResultPolicy
   readonly isStream?: boolean
 }
 
 /** The handler has run: whatever is wrong with its answer, a body that breaks off too, does not make it run again. */
-async function judged<A>(answer: A, answers: Answers<A>, stores: Finish<A>['stores']): Promise<Judged> {
+async function judged<A>(answer: A, answers: Answers<A>, { stores, plan }: HttpSettings): Promise<Judged> {
   try {
     const status = answers.status(answer)
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: 'unstorable' }
-    if (!stores(status)) return { kept: answer, policy: 'retry' }
+    if (!stores(status)) return { kept: answer, policy: status >= 500 ? plan.onFailure : 'retry' }
     const keeping = await answers.keep(answer)
     return keeping === 'streams' ? { kept: answer, policy: 'unstorable', isStream: true } : { ...keeping, policy: 'store' }
   } catch {

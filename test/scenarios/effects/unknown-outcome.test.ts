@@ -1,0 +1,79 @@
+import { type ErrorPolicy, makeIdempotent, withIdempotency } from 'alonce'
+import { idempotentBatch } from 'alonce/batch'
+import { fetchIdempotency } from 'alonce/http'
+import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
+import { backends } from '../../support/backends.ts'
+import { type Actor, GRACE, LEASE, outcome, stage } from '../idempotency/stage.ts'
+
+const base = ({ store, onEvent }: Actor) => ({ store, operation: 'charge', leaseMs: LEASE, onEvent, onCrash: 'hold' }) as const
+const reset = (): Promise<never> => Promise.reject(new Error('socket hang up'))
+const HELD = { error: { code: 'IN_PROGRESS' } }
+
+describe.each(backends)('a failure that says nothing of the effect, on $name', (backend) => {
+  test.each([
+    ['an error', 'hold', reset, 'found'],
+    ['a result that is not stored', 'hold', (): boolean => false, 'found'],
+    ['an error that a function names', (): ErrorPolicy => 'hold', reset, 'found'],
+    ['but no other', (): ErrorPolicy => 'retry', reset, 'ran'],
+  ] as const)('I52 is reconciled with onError hold: %s', async (_, onError, first, expected) => {
+    const s = await stage(backend)
+    const onCrash = { reconcile: () => ({ result: 'found' }) }
+    const options = { ...base(s.actor()), key: 'p1', storeWhen: Boolean, onCrash, onError }
+    await s.world.run(outcome(withIdempotency<unknown>(options, first)))
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe(expected)
+  })
+
+  test.each([
+    [504, 409],
+    [401, 401],
+  ])('H1 with onError hold, the request after a %i gets %i', async (status, next) => {
+    const s = await stage(backend)
+    const pay = fetchIdempotency(() => new Response(null, { status }), { ...base(s.actor()), onError: 'hold' })
+    const post = () => s.world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } })))
+    expect([(await post()).status, (await post()).status]).toEqual([status, next])
+  })
+
+  test.each(['itself', 'in an object, as middy does'])(
+    'I45 stays held after the abort of a signal that was passed %s',
+    async (how) => {
+      const s = await stage(backend)
+      const caller = new AbortController()
+      const charge = makeIdempotent(
+        (_given: unknown) => {
+          caller.abort()
+          return reset()
+        },
+        { ...base(s.actor()), key: () => 'p1' },
+      )
+      await s.world.run(outcome(charge(how === 'itself' ? caller.signal : { signal: caller.signal })))
+      expect(await s.world.run(outcome(charge(null)))).toMatchObject(HELD)
+    },
+  )
+
+  test('I45 stays held where a failed disposal has suppressed the abort', async () => {
+    const s = await stage(backend)
+    const error = Object.assign(new Error('disposal'), { suppressed: AbortSignal.abort().reason })
+    const charge = makeIdempotent(() => Promise.reject(error), { ...base(s.actor()), key: () => 'p1' })
+    await s.world.run(outcome(charge()))
+    expect(await s.world.run(outcome(charge()))).toMatchObject(HELD)
+  })
+
+  test('is not risked for a message whose begin has used up minRemainingMs', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), key: () => 'p1', waitMs: 8000 }
+    const first = outcome(withIdempotency(options, () => sleep(options.store.runtime.timer, 2000).then(reset)))
+    await s.world.advance(100)
+    const told: string[] = []
+    const handler = idempotentBatch(() => void told.push('started'), {
+      ...options,
+      minRemainingMs: 29_000,
+      onRecordFailure: ({ reason }) => void told.push(reason),
+    })
+    await s.world.run(handler({ Records: [{ messageId: 'm1' } as never] }, s.lambda(30_000)))
+    await first
+    expect(told).toEqual(['out-of-time'])
+    expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe('ran')
+  })
+})
