@@ -128,6 +128,7 @@ export class Attempt {
   }
 
   async #refuse(error: unknown): Promise<never> {
+    if (this.#errorPolicyFor(error) === 'hold') this.isCutShort = true
     await this.#abandon()
     throw error
   }

@@ -21,7 +21,7 @@ const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
 
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */
 export class Checkpoints {
-  /** A step was aborted. The function may throw the error of another one. */
+  /** Nobody knows what a failed step has done. The function may throw the error of another one. */
   isCutShort = false
   readonly #claim: Claim
   /** What is stored, by earlier attempts or by this one. */
@@ -89,6 +89,8 @@ export class Checkpoints {
     const around = leasesAround()
     const value = await resultOf(fn).catch((error) => {
       if (around.some(hasCut) || readable(() => comesOfAbort(error))) this.isCutShort = true
+      const { plan } = this.#claim.call
+      if (plan.hold && plan.onError(error) === 'hold') this.isCutShort = true
       throw error
     })
     const kept = await this.#save(name, value)

@@ -64,7 +64,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    * What an error of the function means. `retry` (default): the record is given back, the next call runs. `store`: the
    * error is final and thrown again, with its name, message, `code`, `statusCode`, `expose` and `headers`. Errors of Alonce and aborts
    * (`AbortError`) are never final unless a function says so. `hold`: nobody knows what it has done, so `onCrash` decides. Given as
-   * a word, it needs `onCrash`, and covers failures that are values too: a 5xx, or what `storeWhen` refuses.
+   * a word, it needs `onCrash`, and covers failures that are values too: a 5xx, or what `storeWhen` refuses. A function judges errors
+   * only; without `onCrash` its `hold` counts as `store`.
    */
   readonly onError?: ErrorPolicy | ((error: unknown) => ErrorPolicy) | undefined
   /**
@@ -269,7 +270,12 @@ function errorPolicyOf({ onError: given, onCrash = 'retry' }: Pick<IdempotencyOp
       ? synchronous('onError', given)
       : unlessUnfinished(oneOf('onError', given, ['retry', 'store', 'hold']) ?? 'retry')
   // The handler's own error matters more than that of the function that judges it.
-  return (error) => askHook('onError', () => judge(error), onCrash === 'retry' ? 'retry' : 'hold')
+  return (error) => {
+    const policy = askHook<unknown>('onError', () => judge(error), undefined)
+    if (policy === 'retry' || policy === 'store') return policy
+    if (onCrash !== 'retry') return 'hold'
+    return policy === 'hold' ? 'store' : 'retry'
+  }
 }
 
 /** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */

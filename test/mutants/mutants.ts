@@ -559,8 +559,8 @@ const bugs = {
   'idempotency/once.ts': [
     {
       name: 'a crashed attempt runs again without reconciliation',
-      find: 'return decide && started.crashed ?',
-      replace: 'return decide && !started ?',
+      find: '= decide && started.crashed ?',
+      replace: '= decide && !started ?',
     },
   ],
   'idempotency/options.ts': [
@@ -749,7 +749,7 @@ const bugs = {
     },
     {
       name: 'Powertools: payload validation is skipped',
-      find: 'item[names.validation]?.S !== expected',
+      find: "!expected.has(item[names.validation]?.S ?? '')",
       replace: 'item[names.validation] === undefined',
     },
   ],

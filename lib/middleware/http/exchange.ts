@@ -140,6 +140,9 @@ const withWriting = (handle: Operation, writing: Writing): Operation =>
 
 type Writing = Pick<Operation, 'transact' | 'complete'>
 
+/** Whoever is turned away at the door must not be able to block a key. */
+const NOT_LET_IN: ReadonlySet<number> = new Set([401, 403, 407, 429])
+
 interface Judged {
   readonly kept: unknown
   readonly policy: ResultPolicy
@@ -151,7 +154,7 @@ async function judged<A>(answer: A, answers: Answers<A>, { stores, plan }: HttpS
   try {
     const status = answers.status(answer)
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: 'unstorable' }
-    if (!stores(status)) return { kept: answer, policy: status >= 500 ? plan.onFailure : 'retry' }
+    if (!stores(status)) return { kept: answer, policy: NOT_LET_IN.has(status) ? 'retry' : plan.onFailure }
     const keeping = await answers.keep(answer)
     return keeping === 'streams' ? { kept: answer, policy: 'unstorable', isStream: true } : { ...keeping, policy: 'store' }
   } catch {

@@ -77,7 +77,7 @@ type Parts = {
   readonly multiValueHeaders?: object | undefined
   readonly cookies?: unknown
   /** The type of the value, if the handler has returned no status code. */
-  readonly madeOf?: string
+  readonly alonceMadeOf?: string
   readonly body?: unknown
 }
 
@@ -95,8 +95,8 @@ const lambdaAnswers = (form: EventForm, { omitted }: HttpSettings): Answers<unkn
   },
   replay: (kept) => {
     if (form === 'http' && !isStructured(kept)) return kept
-    if (form === 'http' && isParts(kept) && kept.madeOf)
-      return kept.madeOf === 'string' ? kept.body : JSON.parse(String(kept.body))
+    if (form === 'http' && isParts(kept) && kept.alonceMadeOf)
+      return kept.alonceMadeOf === 'string' ? kept.body : JSON.parse(String(kept.body))
     return marked(without(kept, new Set([...omitted, REPLAYED.toLowerCase()])), form)
   },
   problem: (problem) => problemAnswer(problem, form),
@@ -134,7 +134,13 @@ function structured(kept: unknown, form: EventForm): unknown {
   if (form !== 'http' || isStructured(kept)) return kept
   if (typeof kept !== 'string' && (typeof kept !== 'object' || kept === null)) return kept
   const body = typeof kept === 'string' ? kept : JSON.stringify(kept)
-  return { statusCode: 200, headers: { 'content-type': 'application/json' }, body, isBase64Encoded: false, madeOf: typeof kept }
+  return {
+    statusCode: 200,
+    headers: { 'content-type': 'application/json' },
+    body,
+    isBase64Encoded: false,
+    alonceMadeOf: typeof kept,
+  }
 }
 
 function marked(answer: unknown, form: EventForm): unknown {

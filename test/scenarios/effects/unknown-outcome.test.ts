@@ -15,6 +15,7 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     ['an error', 'hold', reset, 'found'],
     ['a result that is not stored', 'hold', (): boolean => false, 'found'],
     ['an error that a function names', (): ErrorPolicy => 'hold', reset, 'found'],
+    ['one for which it has no answer', () => undefined as never, reset, 'found'],
     ['but no other', (): ErrorPolicy => 'retry', reset, 'ran'],
   ] as const)('I52 is reconciled with onError hold: %s', async (_, onError, first, expected) => {
     const s = await stage(backend)
@@ -27,6 +28,7 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
 
   test.each([
     [504, 409],
+    [408, 409],
     [401, 401],
   ])('H1 with onError hold, the request after a %i gets %i', async (status, next) => {
     const s = await stage(backend)
@@ -51,6 +53,26 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
       expect(await s.world.run(outcome(charge(null)))).toMatchObject(HELD)
     },
   )
+
+  test('I45 stays held where it is that of a step, and another has failed first', async () => {
+    const s = await stage(backend)
+    const options = {
+      ...base(s.actor()),
+      key: 'p1',
+      onError: (error: unknown) => (error === 'declined' ? 'retry' : 'hold'),
+    } as const
+    const order = () =>
+      withIdempotency(options, ({ checkpoint }) => Promise.all([Promise.reject('declined'), checkpoint('charge', reset)]))
+    expect(await s.world.run(outcome(order()))).toEqual({ error: 'declined' })
+    expect(await s.world.run(outcome(order()))).toMatchObject(HELD)
+  })
+
+  test('I30 is stored where a function says hold, and there is no onCrash to leave it to', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), key: 'p1', onCrash: undefined, onError: (): ErrorPolicy => 'hold' }
+    await s.world.run(outcome(withIdempotency(options, reset)))
+    await expect(s.world.run(withIdempotency(options, () => 'ran'))).rejects.toThrow('socket hang up')
+  })
 
   test('I45 stays held where a failed disposal has suppressed the abort', async () => {
     const s = await stage(backend)

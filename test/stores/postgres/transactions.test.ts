@@ -186,6 +186,16 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     expect(await p.call((operation) => p.charge(operation, 'really'))).toBe('really')
   })
 
+  test('I34 and with onError hold it does not run again', async () => {
+    const p = payment()
+    const careless = (operation: Operation) =>
+      database
+        .begin(({ within }) => operation.complete('paid', { within }).then(() => Promise.reject(new Error('overlooked'))))
+        .catch(() => 'paid')
+    await expect(p.call(careless, { onCrash: 'hold', onError: 'hold' })).rejects.toMatchObject({ code: 'TRANSACTION_REFUSED' })
+    await expect(p.call(() => 'again')).rejects.toMatchObject({ code: 'IN_PROGRESS' })
+  })
+
   test('V4 taken over meanwhile: LEASE_LOST, and not even a caller that overlooks it can commit', async () => {
     const p = payment()
     const told: unknown[] = []
