@@ -110,18 +110,19 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   // Two thirds of a lease are left when a renewal is due: one is for its retries, one for the command to stop.
   const lastGraceMs = Math.min(options.grace, (options.lease - CLOCK_SLACK_MS) / 3)
   const child = new Child({ command, args, env, graceMs: options.grace, lastGraceMs, runtime: store.runtime })
-  let wasCutShort = false
+  let cutShortBy: string | undefined
   const cutShort = (why: string, signal: NodeJS.Signals): void => {
-    if (!wasCutShort) session.refuse('LEASE_LOST', `${why} Stopping the command.`)
-    wasCutShort = true
+    cutShortBy ??= why
     child.stop(signal)
   }
   const stopWatching = watchLease(lock, cutShort, { lastGraceMs, runtime: store.runtime })
   const status = await child.ended()
   stopWatching()
+  // Only now: a write to a full pipe blocks this process, and nobody would stop the command.
+  if (cutShortBy) session.refuse('LEASE_LOST', `${cutShortBy} The command was stopped.`)
   if (status === STATUS.notFound) session.refuse('USAGE', `The command ${command} was not found.`)
   if (status === STATUS.notExecutable) session.refuse('USAGE', `The command ${command} can't be executed.`)
-  const lost = wasCutShort || wasLost(lock)
+  const lost = cutShortBy !== undefined || wasLost(lock)
   await release(session, lock)
   removeListeners()
   allowSuspending()
@@ -284,7 +285,8 @@ read session || exit; read line || { send TERM; sleep "$1"; send KILL; }`
 
 /** Starts a shell that stops the command if this process is killed. A process can't catch its own SIGKILL. */
 function startGuard(graceMs: number): ChildProcess {
-  const args = ['-c', GUARD, 'alonce-guard', String(Math.ceil(graceMs / 1000))]
+  // Without our name, so that `pkill -f alonce` leaves it.
+  const args = ['-c', GUARD, 'guard', String(Math.ceil(graceMs / 1000))]
   const guard = spawn('/bin/sh', args, { stdio: ['pipe', 'ignore', 'ignore'], detached: true })
   // Without a shell there is no guard. The fence still protects what the command writes.
   guard.once('error', () => undefined)

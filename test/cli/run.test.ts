@@ -129,7 +129,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     await running.prints(/up/)
     expect((await cli.run('break', 'job', '--reason', 'test', '--yes')).status).toBe(0)
     const { status, err } = await running.ended()
-    expect({ status, err }).toEqual({ status: 5, err: expect.stringContaining('Stopping the command.') })
+    expect({ status, err }).toEqual({ status: 5, err: expect.stringContaining('The command was stopped.') })
   })
 
   test('it keeps the lock for what the command has left running, and through Ctrl-Z', async () => {
@@ -152,7 +152,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     const running = cli.start('run', 'job', '--lease', '4s', '--grace', '1h', '--', 'sh', '-c', STUBBORN)
     await running.prints(/up/)
     line.close()
-    expect(await running.ended()).toMatchObject({ status: 5, err: expect.stringContaining('Stopping the command.') })
+    expect(await running.ended()).toMatchObject({ status: 5, err: expect.stringContaining('The command was stopped.') })
   })
 
   test('L17 it renews the lock while the command runs', async () => {
@@ -185,6 +185,6 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     frozen.signal('SIGSTOP')
     expect((await cli.run('run', 'job', '--wait', '30s', '--', 'echo', 'taken over')).out).toBe('taken over\n')
     frozen.signal('SIGCONT')
-    expect(await frozen.ended()).toMatchObject({ status: 5, err: expect.stringContaining('Stopping the command.') })
+    expect(await frozen.ended()).toMatchObject({ status: 5, err: expect.stringContaining('The command was stopped.') })
   })
 })
