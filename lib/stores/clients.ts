@@ -124,20 +124,22 @@ export async function withNodeRedis(url: string, timeoutMs: number): Promise<Con
     socket: { reconnectStrategy: false, connectTimeout: timeoutMs },
   })
   redis.on('error', () => undefined)
+  // Its own `socketTimeout` ends idle connections, and none that others write to.
+  const within = <T>(ms: number, work: Promise<T>): Promise<T> =>
+    work.finally(systemRuntime.timer.after(ms, () => redis.isOpen && redis.destroy(), 'background'))
   let connecting: Promise<unknown> | undefined
   return {
     client: {
       async sendCommand(parts) {
         if (!redis.isReady) {
-          connecting ??= redis.connect().finally(() => {
+          // Once for the socket, and once for the handshake.
+          connecting ??= within(2 * timeoutMs, redis.connect()).finally(() => {
             connecting = undefined
           })
           await connecting
           redis.unref()
         }
-        // Its own `socketTimeout` ends idle connections, and none that others write to.
-        const cancel = systemRuntime.timer.after(timeoutMs, () => redis.destroy(), 'background')
-        return redis.sendCommand(parts).finally(cancel)
+        return within(timeoutMs, redis.sendCommand(parts))
       },
     },
     close: async () => redis.destroy(),

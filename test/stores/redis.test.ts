@@ -131,6 +131,12 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
     expect(await rows.load('memory')).toMatchObject({ row: undefined })
   })
 
+  test('I33 a command of the script that is not allowed is no outage', async () => {
+    await admin.call('ACL', 'SETUSER', 'default', '-time')
+    const loaded = rows.load('denied').finally(() => admin.call('ACL', 'SETUSER', 'default', '+time'))
+    await expect(loaded).rejects.toMatchObject({ code: 'STORE_DENIED' })
+  })
+
   test('who may not is told so at once', async () => {
     await admin.call('ACL', 'SETUSER', 'default', '-eval')
     await expect(rows.load('denied')).rejects.toMatchObject({ code: 'STORE_DENIED', message: expect.stringContaining('NOPERM') })

@@ -124,6 +124,15 @@ test.skipIf(missing)('postgres cancels nothing that is late: that would end a co
   await close()
 })
 
+test('redis gives up a handshake that nobody answers', async () => {
+  const mute = createServer((socket) => socket.on('error', () => undefined).resume()).listen(0, '127.0.0.1')
+  await once(mute, 'listening')
+  const url = `redis://127.0.0.1:${(mute.address() as AddressInfo).port}`
+  const { client } = (await withNodeRedis(url, 200)) ?? notInstalled('Redis', 'redis')
+  await expect(client.sendCommand(['PING'])).rejects.toThrow()
+  mute.close()
+})
+
 /** Passes on what goes to a server, until it falls silent for the connections that there are: nobody hears that they are gone. */
 async function silentNetwork(to: URL) {
   const pairs: (readonly [Socket, Socket])[] = []

@@ -166,8 +166,8 @@ function rowsIn(answer: Awaited<ReturnType<QueryClient['query']>>): readonly Ans
 const LASTING: readonly (readonly [RegExp, ErrorCode, string])[] = [
   [/^(42P01|3F000)$/, 'STORE_NOT_FOUND', 'Make the table: alonce table create --store postgres://…'],
   [/^3D000$/, 'STORE_NOT_FOUND', 'Create the database, or correct its name.'],
-  [/^(28...|42501)$/, 'STORE_DENIED', 'The role needs SELECT, INSERT, UPDATE and DELETE on the table.'],
-  [/^42...$/, 'STORE_SCHEMA', 'The table is not one of Alonce, or of another version.'],
+  [/^(28...|42501)$/, 'STORE_DENIED', 'Check the login. The role needs SELECT, INSERT, UPDATE and DELETE on the table.'],
+  [/^(42...|0A000)$/, 'STORE_SCHEMA', 'The table is not one of Alonce, or of another version.'],
 ]
 /** It said itself that the statement has no effect. Not so when the connection or the server went down: it may have committed before. */
 const UNDONE = /^(?!08|57P|58|40003)(?=.*\d)[0-9A-Z]{5}$/
@@ -183,11 +183,18 @@ function ofDriver(error: unknown): unknown {
   return code === undefined ? (original ?? error) : error
 }
 
+/** PgBouncer has one code for all that it says itself, and the clients have none. */
+function stateOf(code: unknown, message: string): string {
+  if (code !== undefined && code !== '08P01') return String(code)
+  if (/authentication failed|no such user|login rejected|SSL required|client password must/.test(message)) return '28000'
+  return /no such database|database .* does not exist/.test(message) ? '3D000' : String(code)
+}
+
 export function failure(thrown: unknown, key?: string): AlonceError {
   if (isAlonceError(thrown)) return thrown
   const cause = ofDriver(thrown)
   const { code: given, message } = cause as { readonly code?: unknown; readonly message?: unknown }
-  const code = String(given)
+  const code = stateOf(given, String(message))
   const lasting = LASTING.find(([states]) => states.test(code))
   if (lasting) return new AlonceError(lasting[1], `PostgreSQL refused the request: ${message}. ${lasting[2]}`, { cause })
   const error = unanswered('PostgreSQL', cause, !(UNDONE.test(code) || UNSENT.test(code)))

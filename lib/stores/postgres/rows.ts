@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto'
 import { configInvalid, isAlonceError } from '../../errors.ts'
 import type { Interval } from '../../records/time.ts'
 import { systemDefer, systemRuntime } from '../../runtime.ts'
@@ -93,7 +94,7 @@ class PostgresRows implements Rows {
     if (isLarge(answer)) return { ...(await this.#fetch(key)), applied: false }
     const there = seen(answer, next)
     if (there.row === next) {
-      if (this.#hidesTransactions) await this.#refuseUncommitted(writerOf(answer))
+      if (this.#hidesTransactions) await this.#refuseUncommitted(writerOf(answer), key, next)
       return { now: there.now, row: next, applied: true }
     }
     // The answer shows the table as it was when the statement began, and a batch's has no large rows. Another look shows the rest.
@@ -101,11 +102,11 @@ class PostgresRows implements Rows {
   }
 
   /** Our write may have been the first of an open transaction. By now that may have ended, or another begun: so we ask by its number. */
-  async #refuseUncommitted(writer: string): Promise<void> {
-    const [ending] = await this.#all(this.#sql.ending, [writer, writer]).catch((error) => {
+  async #refuseUncommitted(writer: string, key: string, { version, body }: Row): Promise<void> {
+    const [ending] = await this.#all(this.#sql.kept, [writer, key, version, hash('sha256', body)]).catch((error) => {
       throw unanswered(this.name, error, true)
     })
-    if (ending?.['whole'] !== 'committed') throw inTransaction()
+    if (ending?.['whole'] !== 'committed' || ending['undone'] === 'true') throw inTransaction()
   }
 
   /** No answers: nothing was written, and each is to be sent alone. */

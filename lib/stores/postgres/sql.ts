@@ -38,6 +38,7 @@ type Name =
   | 'level'
   | 'spoil'
   | 'ending'
+  | 'kept'
 export type Write = 'insert' | 'update'
 export type Statements = { readonly [name in Name]: string } & { batch(kind: Write, count: number): string }
 
@@ -60,8 +61,9 @@ const tag = (place: number): string => `$${place}::text AS tag`
 // Asked before our own write begins: that gives the transaction a number, too.
 const WRITER = 'writer AS MATERIALIZED (SELECT pg_current_xact_id_if_assigned() AS id)'
 const IS_FREE = '(SELECT id FROM writer) IS NULL'
-const answer = (written: string, row: string): string =>
-  `SELECT concat_ws(' ', ${NOW_MS}, coalesce(${written}, CASE WHEN ${IS_FREE} THEN ${row} ELSE '${OPEN}' END)) AS seen`
+const WRITTEN = `concat('written ', pg_current_xact_id_if_assigned())`
+const answer = (isWritten: string, row: string): string =>
+  `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN ${isWritten} THEN ${WRITTEN} WHEN ${IS_FREE} THEN ${row} ELSE '${OPEN}' END) AS seen`
 
 const load = (row: string): string => `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
   WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${row} ELSE '${OPEN}' END) AS seen, ${tag(2)}`
@@ -74,7 +76,7 @@ export function statements(name: string): Statements {
   const table = quoted(name)
   const row = `(SELECT CASE WHEN octet_length(r.body) > ${LARGE_BODY} THEN '${LARGE}' ELSE ${ROW} END FROM ${table} r WHERE r.key = $1)`
   const isInTime = `${NOW_MS} <= $5::bigint`
-  const outcome = answer(`(SELECT concat_ws(' ', 'written', pg_current_xact_id(), writer) FROM done)`, row)
+  const outcome = answer('EXISTS (SELECT FROM done)', row)
   const locked = `SELECT ${SEEN}, pg_current_xact_id()::text AS id FROM ${table} r WHERE r.key = $1`
   const batches: { [kind in Write]: string[] } = { insert: [], update: [] }
   return {
@@ -84,13 +86,13 @@ export function statements(name: string): Statements {
     insert: `WITH ${WRITER}, done AS (
         INSERT INTO ${table} (key, version, body, purge_at) SELECT $1::text, $2::bigint, $3::text, to_timestamp($4::float8)
         WHERE ${IS_FREE} AND ${isInTime} AND NOT EXISTS (SELECT FROM ${table} WHERE key = $1)
-        ON CONFLICT (key) DO NOTHING RETURNING xmin AS writer
+        ON CONFLICT (key) DO NOTHING RETURNING 1
       ) ${outcome}, ${tag(6)}`,
     update: `WITH ${WRITER}, free AS (
         SELECT key FROM ${table} WHERE ${IS_FREE} AND ${isInTime} AND key = $1 AND version = $6::bigint FOR UPDATE SKIP LOCKED
       ), done AS (
         UPDATE ${table} t SET version = $2::bigint, body = $3::text, purge_at = to_timestamp($4::float8)
-        FROM free WHERE t.key = free.key RETURNING t.xmin AS writer
+        FROM free WHERE t.key = free.key RETURNING 1
       ) ${outcome}, ${tag(7)}`,
     // An array is computed once; a subquery may be run again for each row, and would then find others.
     purge: `WITH gone AS (DELETE FROM ${table} WHERE key = ANY (ARRAY(
@@ -110,6 +112,10 @@ export function statements(name: string): Statements {
       ) SELECT ($5::text::bigint + (after & 4294967295))::text AS writer FROM done`,
     same: 'SELECT 1 AS same WHERE pg_current_xact_id()::text = $1::text',
     spoil: 'SELECT $1::text::int',
+    // A savepoint may have been rolled back in a transaction that was committed. Not by xmin: a partitioned table does not return it.
+    kept: `SELECT pg_xact_status($1::text::xid8) AS whole, ${tag(5)}, (NOT EXISTS (
+        SELECT FROM ${table} WHERE key = $2 AND (version > $3::bigint OR encode(sha256(convert_to(body, 'UTF8')), 'hex') = $4)
+      ))::text AS undone`,
     // The writer first: if it was the transaction that was rolled back, then both were.
     ending: `SELECT ${NOW_MS}::text AS seen, pg_xact_status($1::text::xid8) AS writer, pg_xact_status($2::text::xid8) AS whole, ${tag(3)}`,
   }
@@ -137,18 +143,14 @@ function batch(table: string, kind: Write, count: number): string {
       UPDATE ${table} t SET version = free.version, body = free.body, purge_at = to_timestamp(free.purge)
       FROM free WHERE t.key = free.key RETURNING t.key)`
   const row = `(SELECT ${ROW} FROM ${table} r WHERE r.key = a.key AND octet_length(r.body) <= ${MAX_BATCHED_BODY})`
-  const written = `CASE WHEN a.key IN (SELECT key FROM done) THEN 'written' END`
-  return `WITH ${WRITER}, ${kind === 'insert' ? insert : update} ${answer(written, row)},
+  return `WITH ${WRITER}, ${kind === 'insert' ? insert : update} ${answer('a.key IN (SELECT key FROM done)', row)},
     ${tag(count * types.length + 1)} FROM asked a ORDER BY n`
 }
 
 export const isLarge = (answer: Answer | undefined): boolean => answer?.['seen']?.split(' ', 2)[1] === LARGE
 
-/** The number of the transaction in which the row was written, or of its savepoint, as in the statement `write`. */
-export function writerOf(answer: Answer | undefined): string {
-  const [, , whole, last32Bits] = answer?.['seen']?.split(' ') ?? []
-  return whole && last32Bits ? String(BigInt(whole) + BigInt.asUintN(32, BigInt(last32Bits) - BigInt(whole))) : ''
-}
+/** The number of the transaction in which the row was written. */
+export const writerOf = (answer: Answer | undefined): string => answer?.['seen']?.split(' ', 3)[2] ?? ''
 
 /** `next`: the row that the statement was to write. It is the one in the answer if it was written. */
 export function seen(answer: Answer | undefined, next?: Row): Seen {

@@ -263,6 +263,24 @@ else
       await expect(rows.load('k')).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
     })
 
+    test('a table may be partitioned', async () => {
+      const [plain, name] = [(await open()).name, table()]
+      await pool.query(`CREATE TABLE ${name} (LIKE ${plain}, PRIMARY KEY (key)) PARTITION BY HASH (key);
+        CREATE TABLE ${name}_0 PARTITION OF ${name} FOR VALUES WITH (MODULUS 1, REMAINDER 0)`)
+      const rows = postgresRows({ client: { query: (text, values) => pool.query(text, values) }, table: name })
+      expect(await rows.swap('k', undefined, { ...row(1), untilMs: EVER })).toMatchObject({ applied: true })
+    })
+
+    test.each([
+      ['SASL authentication failed', '08P01', 'STORE_DENIED'],
+      ['no such database: shop', '08P01', 'STORE_NOT_FOUND'],
+      ['SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be a string', undefined, 'STORE_DENIED'],
+      ['query_wait_timeout', '08P01', 'STORE_UNAVAILABLE'],
+    ])('I33 PgBouncer and pg tell a refused login from an outage in words only: %s', async (message, code, expected) => {
+      const query = () => Promise.reject(Object.assign(new Error(message), { code }))
+      await expect(postgresRows({ client: { query } }).load('k')).rejects.toMatchObject({ code: expected })
+    })
+
     test('I33 a failed transaction on the store’s connection is no outage', async () => {
       const { name } = await open()
       const client = await pool.connect()
