@@ -27,6 +27,8 @@ export async function reconcile(attempt: Attempt, decide: Reconcile): Promise<Ca
     await giveBack(call, { owner, unanswered: true })
     throw unresolved(call.key, { fence: started.fence, label: call.label })
   }
+  // It has run: if that can't be stored, the record is not given back.
+  attempt.isCutShort = true
   if ('result' in decision) return { kind: 'replay', value: await attempt.complete(decision.result, 'store') }
   await attempt.failForGood(decision.error)
   return { kind: 'rethrow', error: decision.error }

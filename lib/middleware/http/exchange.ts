@@ -4,6 +4,7 @@ import { reporter } from '../../idempotency/claim.ts'
 import { beginOperation } from '../../idempotency/once.ts'
 import { type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan, Reconcile } from '../../idempotency/options.ts'
+import { signalsAmong } from '../../lease/around.ts'
 import { isStillRead } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
 import { escapePart } from '../../records/key.ts'
@@ -26,6 +27,8 @@ export interface Answers<A> {
 export interface Exchange<A> {
   readonly asked: Asked
   readonly context: LambdaContext | undefined
+  /** What the handler gets beside the request. */
+  readonly rest: readonly unknown[]
   readonly answers: Answers<A>
   readonly run: () => A | Promise<A>
 }
@@ -33,7 +36,7 @@ export interface Exchange<A> {
 export const REPLAYED = 'Idempotency-Replayed'
 
 /** One request from begin to end: the way of events and of `Request`s. What the handler throws comes out unchanged. */
-export async function exchange<A>(settings: HttpSettings, { asked, context, answers, run }: Exchange<A>): Promise<A> {
+export async function exchange<A>(settings: HttpSettings, { asked, context, rest, answers, run }: Exchange<A>): Promise<A> {
   const { plan } = settings
   if (asked.key.is === 'invalid') {
     reporter(plan, `once/${escapePart(plan.operation)}/?`)('rejected', { code: 'KEY_INVALID' })
@@ -58,7 +61,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, answ
     case 'unprotected':
       return await runWithin(begun.handle, run)
     case 'run':
-      return finish(begun.attempt, { answers, run, refuse, settings })
+      return finish(begun.attempt, { answers, rest, run, refuse, settings })
   }
 }
 
@@ -85,14 +88,12 @@ async function keptOf<A>(value: unknown, answers: Answers<A>, source: 'onCrash' 
   return keeping.kept
 }
 
-interface Finish<A> {
-  readonly answers: Answers<A>
-  readonly run: () => A | Promise<A>
+interface Finish<A> extends Pick<Exchange<A>, 'answers' | 'rest' | 'run'> {
   readonly refuse: (error: unknown) => A
   readonly settings: HttpSettings
 }
 
-async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: Finish<A>): Promise<A> {
+async function finish<A>(attempt: Attempt, { answers, rest, run, refuse, settings }: Finish<A>): Promise<A> {
   /** What the handler has given to `transact` or `complete`. If that was written, it is the answer, whatever the handler returns. */
   let offered: { readonly answer: A; readonly kept: unknown } | undefined
   let reading: Promise<unknown> | undefined
@@ -109,7 +110,9 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   }
   let answer: A
   try {
-    answer = await runWithin(withWriting(attempt.handle, writing), run)
+    answer = await runWithin(withWriting(attempt.handle, writing), run).finally(() => {
+      if (signalsAmong(rest).some(({ aborted }) => aborted)) attempt.isCutShort = true
+    })
   } catch (error) {
     await attempt.fail(error)
     throw error

@@ -74,6 +74,20 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     await expect(s.world.run(withIdempotency(options, () => 'ran'))).rejects.toThrow('socket hang up')
   })
 
+  test('I45 stays held after the abort of a signal that was passed beside the request', async () => {
+    const s = await stage(backend)
+    const charge = (_request: Request, host: AbortController) => {
+      host.abort()
+      return new Response(null, { status: 500 })
+    }
+    const pay = fetchIdempotency(charge, base(s.actor()))
+    const post = () =>
+      s.world.run(
+        pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } }), new AbortController()),
+      )
+    expect([(await post()).status, (await post()).status]).toEqual([500, 409])
+  })
+
   test('I45 stays held where a failed disposal has suppressed the abort', async () => {
     const s = await stage(backend)
     const error = Object.assign(new Error('disposal'), { suppressed: AbortSignal.abort().reason })

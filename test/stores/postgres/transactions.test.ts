@@ -4,7 +4,14 @@ import { PGlite } from '@electric-sql/pglite'
 import pg from 'pg'
 import postgres from 'postgres'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { type AlonceEvent, acquireLock, type Operation, type Store, withIdempotency } from '../../../lib/index.ts'
+import {
+  type AlonceEvent,
+  acquireLock,
+  currentOperation,
+  type Operation,
+  type Store,
+  withIdempotency,
+} from '../../../lib/index.ts'
 import { memoryStore } from '../../../lib/stores/memory.ts'
 import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { PATIENT } from '../../support/patience.ts'
@@ -193,6 +200,23 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
         .begin(({ within }) => operation.complete('paid', { within }).then(() => Promise.reject(new Error('overlooked'))))
         .catch(() => 'paid')
     await expect(p.call(careless, { onCrash: 'hold', onError: 'hold' })).rejects.toMatchObject({ code: 'TRANSACTION_REFUSED' })
+    await expect(p.call(() => 'again')).rejects.toMatchObject({ code: 'IN_PROGRESS' })
+  })
+
+  test('I34 nor where it was reconcile that had found the charge', async () => {
+    const p = payment()
+    const reconcile = () => {
+      const { complete } = currentOperation()
+      return database
+        .begin(({ within }) => complete('paid', { within }).then(() => Promise.reject(new Error('booked already'))))
+        .catch(() => ({ result: 'paid' }))
+    }
+    await expect(p.call(() => AbortSignal.abort().throwIfAborted(), { onCrash: 'hold', leaseMs: 2000 })).rejects.toThrow(
+      /aborted/,
+    )
+    await expect(p.call(() => 'again', { onCrash: { reconcile }, waitMs: 60_000 })).rejects.toMatchObject({
+      code: 'TRANSACTION_REFUSED',
+    })
     await expect(p.call(() => 'again')).rejects.toMatchObject({ code: 'IN_PROGRESS' })
   })
 
