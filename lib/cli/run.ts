@@ -1,14 +1,11 @@
-import { type ChildProcess, spawn } from 'node:child_process'
-import { mkdirSync, readdirSync, readFileSync } from 'node:fs'
-import { constants } from 'node:os'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { readable } from '../check.ts'
 import { type AlonceError, isAlonceError } from '../errors.ts'
 import { LeaseEndedError } from '../lease/ended.ts'
 import { acquireLock } from '../lock/acquire.ts'
 import type { Lock } from '../lock/lock.ts'
-import { type Runtime, sleep } from '../runtime.ts'
 import type { Store } from '../stores/store.ts'
+import { Child, type ChildOptions } from './child.ts'
 import { durationText } from './format.ts'
 import { STATUS, STOP_SIGNALS, type StopSignal, UsageError } from './host.ts'
 import { lockKeyOf, lockNameOf, lockParts } from './key-arguments.ts'
@@ -113,6 +110,7 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   let cutShortBy: string | undefined
   const cutShort = (why: string, signal: NodeJS.Signals): void => {
     cutShortBy ??= why
+    child.useUpLastGrace()
     child.stop(signal)
   }
   const stopWatching = watchLease(lock, cutShort, { lastGraceMs, runtime: store.runtime })
@@ -172,125 +170,4 @@ function wasLost(lock: Lock): boolean {
     if (error instanceof LeaseEndedError) return true
     throw error
   }
-}
-
-export interface ChildOptions {
-  readonly command: string
-  readonly args: readonly string[]
-  readonly env: { readonly [name: string]: string | undefined }
-  /** Time from the first signal to SIGKILL. */
-  readonly graceMs: number
-  /** The same when the lock is no longer renewed. */
-  readonly lastGraceMs: number
-  readonly runtime: Runtime
-}
-
-const WINDOWS = process.platform === 'win32'
-const POLL_MS = 50
-const LEFT_RUNNING_POLL_MS = 250
-
-/**
- * A command in its own session, so that a signal also reaches the processes that it started. In its own session it can't read
- * from the terminal.
- */
-class Child {
-  readonly #options: ChildOptions
-  readonly #process: ChildProcess
-  readonly #guard: ChildProcess | undefined
-  readonly #ended: Promise<number>
-  #stopping: Promise<void> | undefined
-
-  constructor(options: ChildOptions) {
-    this.#options = options
-    const { command, args, env } = options
-    // The guard must run before the command does.
-    this.#guard = WINDOWS ? undefined : startGuard(options.lastGraceMs)
-    this.#process = spawn(command, args, { stdio: 'inherit', env, detached: !WINDOWS, windowsHide: true })
-    if (this.#process.pid === undefined) this.#guard?.stdin?.end()
-    else this.#guard?.stdin?.write(`${this.#process.pid}\n`)
-    this.#ended = new Promise((resolve) => {
-      this.#process.once('error', (error: NodeJS.ErrnoException) => {
-        if (this.#process.pid === undefined) resolve(error.code === 'ENOENT' ? STATUS.notFound : STATUS.notExecutable)
-      })
-      this.#process.once('exit', (code, signal) => resolve(code ?? STATUS.signalled + (signal ? constants.signals[signal] : 0)))
-    })
-  }
-
-  /** Waits for the command, and for its whole session: what a script has started with `&` is part of the job. @returns the exit status */
-  async ended(): Promise<number> {
-    const status = await this.#ended
-    while (!WINDOWS && this.#stopping === undefined && this.#isAlive())
-      await sleep(this.#options.runtime.timer, LEFT_RUNNING_POLL_MS)
-    await this.#stopping
-    this.#guard?.stdin?.end('done\n')
-    return status
-  }
-
-  /** Sends the signal, and SIGKILL after the grace. The second call sends SIGKILL at once. */
-  stop(signal: NodeJS.Signals): void {
-    if (this.#stopping !== undefined) this.#send('SIGKILL')
-    else this.#stopping = this.#stop(signal)
-  }
-
-  async #stop(signal: NodeJS.Signals): Promise<void> {
-    const { runtime, graceMs } = this.#options
-    const until = runtime.clock.monotonic() + graceMs
-    this.#send(signal)
-    while (this.#isAlive()) {
-      if (runtime.clock.monotonic() >= until) {
-        this.#send('SIGKILL')
-        break
-      }
-      await sleep(runtime.timer, POLL_MS)
-    }
-  }
-
-  #isAlive(): boolean {
-    const members = membersOf(this.#process.pid)
-    // In a container without an init, nobody reaps orphans, and their group takes signals for ever.
-    return members.length > 0 ? members.some(({ state }) => state !== 'Z') : this.#send(0)
-  }
-
-  /** Signals each group of the session: timeout(1) and `set -m` make their own. @returns `false` if no process is left */
-  #send(signal: NodeJS.Signals | 0): boolean {
-    const { pid } = this.#process
-    if (pid === undefined) return false
-    const groups = new Set([pid, ...membersOf(pid).map(({ group }) => group)])
-    return [...groups].map((group) => readable(() => process.kill(WINDOWS ? group : -group, signal))).includes(true)
-  }
-}
-
-/** None where there is no /proc. The fields are those of proc_pid_stat(5). */
-function membersOf(session: number | undefined): { readonly state: string | undefined; readonly group: number }[] {
-  const pids = readable(() => readdirSync('/proc'))?.filter((name) => /^\d+$/.test(name)) ?? []
-  return pids.flatMap((pid) => {
-    const stat = readable(() => readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? ''
-    const [state, , group, itsSession] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return Number(itsSession) === session ? [{ state, group: Number(group) }] : []
-  })
-}
-
-/**
- * Reads the session, then waits for a second line. If its input ends without one, this process was killed and no longer renews the
- * lock: so the guard stops the session's groups.
- */
-const GUARD = `send() {
-  signal=$1
-  kill -s "$signal" -- -"$session"
-  for file in /proc/[0-9]*/stat; do
-    read -r stat < "$file" && set -- \${stat##*) } && [ "$4" = "$session" ] && [ "$3" != "$session" ] && kill -s "$signal" -- -"$3"
-  done
-}
-read session || exit; read line || { send TERM; sleep "$1"; send KILL; }`
-
-/** Starts a shell that stops the command if this process is killed. A process can't catch its own SIGKILL. */
-function startGuard(graceMs: number): ChildProcess {
-  // Without our name, so that `pkill -f alonce` leaves it.
-  const args = ['-c', GUARD, 'guard', String(Math.ceil(graceMs / 1000))]
-  const guard = spawn('/bin/sh', args, { stdio: ['pipe', 'ignore', 'ignore'], detached: true })
-  // Without a shell there is no guard. The fence still protects what the command writes.
-  guard.once('error', () => undefined)
-  guard.stdin?.once('error', () => undefined)
-  guard.unref()
-  return guard
 }

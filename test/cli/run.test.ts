@@ -100,6 +100,13 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     },
   )
 
+  test('L21 it keeps the lock while each step starts the next one and ends', async () => {
+    const cli = await newCli()
+    const chain =
+      'step() { sleep 0.005; if [ $1 -gt 0 ]; then step $(($1 - 1)) & else sleep 2; kill -0 $PPID && echo held; fi; }; step 200'
+    expect(await cli.run('run', 'job', '--', 'sh', '-c', chain)).toMatchObject({ status: 0, out: 'held\n' })
+  })
+
   test('a command that handles SIGTERM determines the status', async () => {
     const cli = await newCli()
     const command = 'trap "echo tidied up; exit 0" TERM; echo up; while :; do sleep 0.05; done'
