@@ -1,6 +1,8 @@
+import { isAlonceError } from '../errors.ts'
 import { jsonCodec, storedValue } from '../idempotency/result-encoding.ts'
 import type { LockBreak, OnceForget, OnceSettle, OnceUnhold } from '../records/command.ts'
 import type { AlonceRecord, Fence, RecordKey, StoredResult } from '../records/record.ts'
+import type { Backend } from './backend.ts'
 import { printable, widthOf } from './format.ts'
 import { STATUS, UsageError } from './host.ts'
 import { lockKeyOf, lockNameOf } from './key-arguments.ts'
@@ -17,6 +19,8 @@ export interface AuditOptions {
 export interface ForgetOptions extends AuditOptions {
   /** Although its attempt is still running. */
   readonly running?: boolean | undefined
+  /** Although it has a result. Without `yes`, the question shows that. */
+  readonly completed?: boolean | undefined
 }
 
 export interface SettleOptions extends AuditOptions {
@@ -50,14 +54,16 @@ const BREAK: Intervention = {
 }
 
 const NEW_KEYS = 'The next call runs it with new downstream keys: a payment provider takes it for another payment.'
-const forgetting = (evenRunning: boolean): Intervention => ({
+const forgetting = ({ running, completed, yes }: ForgetOptions): Intervention => ({
   question: `Forget this operation? ${NEW_KEYS}`,
   done: 'forgotten',
   consequence: NEW_KEYS,
   obstacle: (view) => {
     if (view.kind !== 'once' || view.owner === undefined)
       return 'There is nothing to forget: the operation is not running and has no result.'
-    if (view.state !== 'running' || evenRunning) return undefined
+    if (view.state === 'completed' && yes && !completed)
+      return 'The operation is completed, perhaps since you looked. If it may run once more, add --completed.'
+    if (view.state !== 'running' || running) return undefined
     return `${STILL_RUNNING} If the next call may run beside it, add --running.`
   },
   commandOf: (decision, shown) => ({ type: 'once.forget', ...decision, unlessCompleted: !isCompleted(shown) }),
@@ -96,7 +102,7 @@ export const breakLock = (session: Session, name: string, options: AuditOptions)
   intervene(session, BREAK, { key: lockKeyOf(lockNameOf(name)), options })
 
 export const forgetOperation = (session: Session, key: RecordKey, options: ForgetOptions): Promise<number> =>
-  intervene(session, forgetting(options.running === true), { key: operationOnly(key), options })
+  intervene(session, forgetting(options), { key: operationOnly(key), options })
 
 export const retryOperation = (session: Session, key: RecordKey, options: AuditOptions): Promise<number> =>
   intervene(session, RETRY, { key: operationOnly(key), options })
@@ -147,12 +153,11 @@ async function intervene(session: Session, intervention: Intervention, { key, op
     session.note('Nothing was changed.')
     return STATUS.failed
   }
-  const { store } = backend
-  const decision = { key, owner: store.runtime.random.id(), fence: fence as Fence, reason, by }
+  const decision = { key, owner: backend.store.runtime.random.id(), fence: fence as Fence, reason, by }
   // An attempt that completes while the question is open keeps its fence.
   const isAsShown = options.yes || isCompleted(await backend.read(key)) === isCompleted(record)
   const outcome = isAsShown
-    ? (await backend.explained(store.execute(intervention.commandOf(decision, record)))).outcome
+    ? await backend.explained(send(session, backend, intervention.commandOf(decision, record)))
     : 'unchanged'
   if (outcome === 'unchanged') {
     return session.nothing(
@@ -165,6 +170,16 @@ async function intervene(session: Session, intervention: Intervention, { key, op
   )
   if (consequence !== undefined && !session.json) session.note(consequence)
   return STATUS.done
+}
+
+async function send(session: Session, { store }: Backend, command: ReturnType<Intervention['commandOf']>): Promise<string> {
+  try {
+    return (await store.execute(command)).outcome
+  } catch (error) {
+    if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied !== false)
+      session.note(`It may have been applied. Repeat it only with --fence ${command.fence}, or it may hit what has begun since.`)
+    throw error
+  }
 }
 
 const isCompleted = (record: AlonceRecord | undefined): boolean => record?.kind === 'once' && record.status === 'completed'

@@ -10,6 +10,7 @@ import type { Fence } from '../../lib/records/record.ts'
 import { createTable } from '../../lib/stores/dynamodb/create-table.ts'
 import { dynamodbMissing, testTable } from '../support/dynamodb-table.ts'
 import { Cli, completedFor, FENCE, heldFor, lockRecord, newCli, program, runningFor } from './command-line.ts'
+import { gateway } from './gateway.ts'
 
 const HOUR = 3_600_000
 const keyOfRefund = onceKey('refund', { key: 'r-1' })
@@ -193,7 +194,17 @@ describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
     let runs = 0
     const charge = () => withIdempotency({ store: cli.store, operation: 'charge', key: 'pay-1' }, async () => ++runs)
     expect([await charge(), await charge()]).toEqual([1, 1])
-    const done = await cli.json<object>('forget', 'charge', 'pay-1', '--reason', 'refunded', '--by', 'ann', '--yes')
+    const done = await cli.json<object>(
+      'forget',
+      'charge',
+      'pay-1',
+      '--reason',
+      'refunded',
+      '--by',
+      'ann',
+      '--completed',
+      '--yes',
+    )
     expect(done).toMatchObject({ outcome: 'forgotten', key: onceKey('charge', { key: 'pay-1' }), by: 'ann', reason: 'refunded' })
     expect(await charge()).toBe(2)
     const view = await cli.json<RecordView>('get', 'charge', 'pay-1')
@@ -209,15 +220,36 @@ describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
     const call = () => withIdempotency({ store: cli.store, operation: 'report', key: 'r-1' }, async () => 'made again')
     await expect(call()).rejects.toMatchObject({ code: 'RECORD_UNREADABLE' })
     expect((await cli.json<OnceView>('get', 'report', 'r-1')).result).toEqual({ form: 'value', codec: 'json', bytes: 500_000 })
-    expect((await cli.run('forget', 'report', 'r-1', '--reason', 'damaged', '--yes')).status).toBe(0)
+    expect((await cli.run('forget', 'report', 'r-1', '--reason', 'damaged', '--completed', '--yes')).status).toBe(0)
     expect(await call()).toBe('made again')
+  })
+
+  test('O14 with --yes leaves alone what has completed: it may have been stuck when the operator looked', async () => {
+    const cli = await newCli()
+    const key = onceKey('charge', { key: 7 })
+    await cli.write(key, completedFor(HOUR))
+    expect(await cli.run('forget', key, '--reason', 'x', '--yes')).toMatchObject({
+      status: 4,
+      err: expect.stringContaining('--completed'),
+    })
+    expect(await cli.store.read(key)).toMatchObject({ status: 'completed' })
+  })
+
+  test('O14 without an answer, says how to repeat it so that it can’t hit the next attempt', async () => {
+    const cli = await newCli()
+    const key = onceKey('charge', { key: 7 })
+    await cli.write(key, completedFor(HOUR))
+    const line = await gateway({ denied: ['PutItem', 'UpdateItem'], deniedAs: 'BadGateway' })
+    cli.env['AWS_ENDPOINT_URL_DYNAMODB'] = line.endpoint
+    const { err } = await cli.run('forget', key, '--completed', '--reason', 'x', '--yes').finally(line.close)
+    expect(err).toContain(`--fence ${FENCE}`)
   })
 
   test('accepts the hashed key that ls shows, and refuses locks', async () => {
     const cli = await newCli()
     const key = onceKey('charge', { key: 7 })
     await cli.write(key, completedFor(HOUR))
-    expect((await cli.run('forget', key, '--reason', 'x', '--yes')).status).toBe(0)
+    expect((await cli.run('forget', key, '--reason', 'x', '--completed', '--yes')).status).toBe(0)
     expect((await cli.run('forget', key, '--reason', 'x', '--yes')).err).toContain('nothing to forget')
     expect(await cli.run('forget', 'lock/job', '--reason', 'x', '--yes')).toMatchObject({
       status: 2,

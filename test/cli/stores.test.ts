@@ -100,7 +100,7 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     const decided = ['--reason', 'seen', '--yes']
     expect(await run('settle', 'charge', 'pay-1', '--result', '"ch_1"', ...decided)).toMatchObject({ status: 0 })
     expect(await withIdempotency(operation, async () => 'again')).toBe('ch_1')
-    expect(await run('forget', 'charge', 'pay-1', ...decided)).toMatchObject({ status: 0 })
+    expect(await run('forget', 'charge', 'pay-1', '--completed', ...decided)).toMatchObject({ status: 0 })
     expect(await withIdempotency(operation, async () => 'again')).toBe('again')
     expect(await run('purge')).toMatchObject(
       kind === 'redis' || kind === 'raft' ? { status: 4 } : { status: 0, out: 'Deleted 0 old records.\n' },
