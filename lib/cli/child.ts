@@ -74,10 +74,8 @@ export class Child {
     const until = runtime.clock.monotonic() + graceMs
     this.#send(signal)
     while (this.#isAlive()) {
-      if (runtime.clock.monotonic() >= until) {
-        this.#send('SIGKILL')
-        break
-      }
+      // A step of another user does not get it: the lock is kept until that one has ended by itself.
+      if (runtime.clock.monotonic() >= until) this.#send('SIGKILL')
       await sleep(runtime.timer, POLL_MS)
     }
   }
@@ -85,7 +83,7 @@ export class Child {
   #isAlive(): boolean {
     const members = membersOf(this.#process.pid)
     // In a container without an init, nobody reaps orphans, and their group takes signals for ever.
-    return members.length > 0 ? members.some(({ state }) => state !== 'Z') : this.#send(0)
+    return members.length > 0 ? members.some(({ isAlive }) => isAlive) : this.#send(0)
   }
 
   /** Signals each group of the session: timeout(1) and `set -m` make their own. @returns `false` if no process is left */
@@ -98,7 +96,7 @@ export class Child {
 }
 
 /** None where there is no /proc. The fields are those of proc_pid_stat(5). */
-function membersOf(session: number | undefined): { readonly state: string | undefined; readonly group: number }[] {
+function membersOf(session: number | undefined): { readonly isAlive: boolean; readonly group: number }[] {
   const stats = new Map<string, string>()
   // A process may start another and end while we read: so we look again, until nobody is new.
   for (let known = -1, looks = 0; known < stats.size && looks < MAX_LOOKS; looks++) {
@@ -107,8 +105,8 @@ function membersOf(session: number | undefined): { readonly state: string | unde
     for (const pid of pids) stats.set(pid, readable(() => readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? '')
   }
   return [...stats.values()].flatMap((stat) => {
-    const [state, , group, itsSession] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return Number(itsSession) === session ? [{ state, group: Number(group) }] : []
+    const { 0: state, 2: group, 3: itsSession, 17: threads } = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+    return Number(itsSession) === session ? [{ isAlive: state !== 'Z' || Number(threads) > 1, group: Number(group) }] : []
   })
 }
 

@@ -22,7 +22,7 @@ const SLOW_BYTES_PER_MS = 100
 
 type Completion = Replies['once.complete']['outcome']
 
-/** What becomes of a value: it is stored, it counts as a failure and the next call runs, as a crash, or it can't be stored. */
+/** What becomes of a value: as of an error, unless it is known that it can't be stored. */
 export type ResultPolicy = ErrorPolicy | 'unstorable'
 
 /** What a call is to do. */
@@ -41,7 +41,7 @@ export class Attempt {
   readonly claim: Claim
   /** For the code inside. */
   readonly handle: Operation
-  /** A signal has aborted while the function ran: its own, or that of a lock or an operation within it. */
+  /** A failure would say nothing of the effect: a signal has aborted while the function ran, or `onError` says so. */
   isCutShort = false
   #checkpoints: Checkpoints | undefined
   #ended = false

@@ -94,6 +94,7 @@ export class Checkpoints {
       throw error
     })
     const kept = await this.#save(name, value)
+    this.#claim.lease.look()
     return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
   }
 

@@ -109,18 +109,18 @@ export class Lease {
 
   /** It has ended before its time, or has aborted a signal that somebody had taken. */
   get hasCut(): boolean {
-    this.#look()
+    this.look()
     return this.#hasCut
   }
 
   /** A freeze may stop the clock of the timers, so the next tick can be far away. */
-  #look(): void {
+  look(): void {
     const end = !this.isClosed && this.#endAt(this.#now())
     if (end) this.finish(end)
   }
 
   get signal(): LeaseSignal {
-    this.#look()
+    this.look()
     if (!this.#controller) {
       this.#controller = new AbortController()
       this.#controller.signal.throwIfAborted = () => {
@@ -291,7 +291,7 @@ export class Lease {
   }
 
   #tick(): void {
-    this.#look()
+    this.look()
     if (this.isClosed) return
     const now = this.#now()
     if (!this.#isOverdue && !this.#held.limit.isSet && this.ageMs(now) >= OVERDUE_MS) {

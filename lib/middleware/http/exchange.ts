@@ -1,3 +1,4 @@
+import { readable } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
@@ -111,7 +112,7 @@ async function finish<A>(attempt: Attempt, { answers, rest, run, refuse, setting
   let answer: A
   try {
     answer = await runWithin(withWriting(attempt.handle, writing), run).finally(() => {
-      if (signalsAmong(rest).some(({ aborted }) => aborted)) attempt.isCutShort = true
+      if (readable(() => signalsAmong(rest).some(({ aborted }) => aborted))) attempt.isCutShort = true
     })
   } catch (error) {
     await attempt.fail(error)

@@ -14,7 +14,7 @@ import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
-import { sleep } from '../../../lib/runtime.ts'
+import { sleep, systemRuntime } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
 
@@ -428,4 +428,17 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(paused)).toHaveProperty('error')
     expect(charges).toBe(1)
   })
+})
+
+test('I7 a pause while a checkpoint is written has aborted the signal when the checkpoint returns', async () => {
+  let frozenMs = 0
+  const clock = { ...systemRuntime.clock, wall: () => Date.now() + frozenMs }
+  const store = memoryStore({ runtime: { ...systemRuntime, clock } })
+  const onEvent = ({ event }: { event: string }) => {
+    if (event === 'checkpointed') frozenMs = 3_600_000
+  }
+  const options = { store, operation: 'charge', key: 'p1', timeoutMs: 600_000, onEvent }
+  expect(await withIdempotency(options, ({ checkpoint, signal }) => checkpoint('step', () => 1).then(() => signal.aborted))).toBe(
+    true,
+  )
 })

@@ -88,6 +88,15 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     expect([(await post()).status, (await post()).status]).toEqual([500, 409])
   })
 
+  test('is not made of a success by an argument that can’t be read any more', async () => {
+    const s = await stage(backend)
+    const { proxy, revoke } = Proxy.revocable({}, {})
+    revoke()
+    const pay = fetchIdempotency((_request, _host: object) => new Response('paid'), base(s.actor()))
+    const request = new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } })
+    expect((await s.world.run(pay(request, proxy))).status).toBe(200)
+  })
+
   test('I45 stays held where a failed disposal has suppressed the abort', async () => {
     const s = await stage(backend)
     const error = Object.assign(new Error('disposal'), { suppressed: AbortSignal.abort().reason })
