@@ -128,16 +128,18 @@ function refuseDurable(event: unknown, context: unknown): void {
 
 /**
  * What calls back is at work after it has returned, and a duplicate's callback would never be called. Found at the first call, before
- * anything runs: by a function as the last argument, or by its absence, because Lambda on Node 24 calls a handler with two.
+ * anything runs: by a function as the last argument, or by its absence, because Lambda on Node 24 calls a handler with two. An async function
+ * may take a function, but not Lambda's callback: a failure that it reports there would count as done.
  */
 export function refuseCallback(fn: { readonly length: number }, args: readonly unknown[]): void {
-  if (isAsyncFunction(fn)) return
-  const [, context, ...more] = args
-  const isMissing = fn.length > 2 && more.length === 0 && isObject(context) && 'getRemainingTimeInMillis' in context
-  if (isMissing || typeof args[fn.length - 1] === 'function') throw configInvalid('fn', CALLS_BACK)
+  const isHandler = fn.length > 2 && isObject(args[1]) && 'getRemainingTimeInMillis' in args[1]
+  const callsBack = isAsyncFunction(fn)
+    ? isHandler && typeof args[2] === 'function'
+    : (isHandler && args.length === 2) || typeof args[fn.length - 1] === 'function'
+  if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
-const CALLS_BACK = 'takes a callback. Return a promise, and declare it async.'
+const CALLS_BACK = 'takes a callback. Return a promise instead, and declare it async.'
 
 /**
  * A rest parameter or a default value hides a callback from `length`: then it shows by what the function returns at once. Lambda on Node 22

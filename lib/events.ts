@@ -107,3 +107,9 @@ export function askHook<T>(name: string, hook: () => T, otherwise: T): T {
     return otherwise
   }
 }
+
+/** For `askHook`, where `undefined` comes of a mistake that compiles: a member that is not there, a forgotten `return`. */
+export function answered<T>(answer: T): T {
+  if (answer === undefined) throw new Error('it returned undefined')
+  return answer
+}

@@ -1,6 +1,6 @@
 import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
-import { askHook } from '../events.ts'
+import { answered, askHook } from '../events.ts'
 import { hasCut, runsAround } from '../lease/around.ts'
 import { CUT_SHORT, comesOfAbort, type LeaseSignal } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
@@ -100,6 +100,7 @@ export class Attempt {
   async complete(value: unknown, policy: ResultPolicy = this.#policyFor(value)): Promise<unknown> {
     if (this.#ended) return value
     this.#ended = true
+    if (policy === 'retry') this.claim.lease.look()
     if (this.claim.lease.end || policy === 'hold') this.isCutShort = true
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
@@ -144,6 +145,7 @@ export class Attempt {
   async fail(error: unknown): Promise<void> {
     if (this.#ended) return
     this.#ended = true
+    this.claim.lease.look()
     if (this.claim.lease.end || readable(() => comesOfAbort(error))) this.isCutShort = true
     if (this.#mustStayHeld()) return this.#abandon()
     const transacted = await this.#afterTransaction()
@@ -172,7 +174,7 @@ export class Attempt {
   }
 
   async #storeError(error: unknown): Promise<void> {
-    await this.#checkpoints?.settle()
+    await this.checkpoints.settle()
     if (this.#mustStayHeld()) this.#leave('unknown')
     else await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
   }
@@ -195,7 +197,7 @@ export class Attempt {
   /** The function has run when this is asked: a judge that throws must not make it run again. */
   #policyFor(value: unknown): ResultPolicy {
     const { storeWhen, onFailure } = this.claim.call.plan
-    return !storeWhen || askHook('storeWhen', () => storeWhen(value), true) ? 'store' : onFailure
+    return !storeWhen || askHook('storeWhen', () => answered(storeWhen(value)), true) ? 'store' : onFailure
   }
 
   #errorPolicyFor(error: unknown): ErrorPolicy {
@@ -276,7 +278,7 @@ export class Attempt {
   /** Never throws: the claim then stays until its lease ends. */
   async #abandon(code?: UnstorableCode, error: string | undefined = code): Promise<void> {
     // Another attempt would take a step again that is still under way: a charge beside one that has failed.
-    const isSettled = (await this.#checkpoints?.settle()) ?? true
+    const isSettled = await this.checkpoints.settle()
     if (!isSettled) this.#leave('still-running')
     else if (this.#mustStayHeld()) this.#leave('unknown')
     else await this.#sendAbandon(code, error)

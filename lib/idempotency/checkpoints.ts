@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { checkOnce, hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { hasCut, leasesAround } from '../lease/around.ts'
-import { comesOfAbort, resultOf } from '../lease/ended.ts'
+import { comesOfAbort, innermost, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { StoredResult } from '../records/record.ts'
 import type { Claim } from './claim.ts'
@@ -21,27 +21,33 @@ const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
 
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */
 export class Checkpoints {
-  /** Nobody knows what a failed step has done. The function may throw the error of another one. */
-  isCutShort = false
   readonly #claim: Claim
+  /** The steps that have failed, and of which nobody knows what they have done. */
+  readonly #unknown = new Set<string>()
   /** What is stored, by earlier attempts or by this one. */
   readonly #stored: Map<string, string>
   /** What this attempt is running, or has run and could not store. */
   readonly #own = new Map<string, Promise<unknown>>()
   /** What the store has not taken. */
   readonly #unsent = new Map<string, string>()
-  #isOver = false
+  /** `closing`: only within a step may another begin. */
+  #state: 'open' | 'closing' | 'closed' = 'open'
 
   constructor(claim: Claim) {
     this.#claim = claim
     this.#stored = new Map(Object.entries(claim.started.checkpoints))
   }
 
+  /** The function may throw the error of another step. */
+  get isCutShort(): boolean {
+    return this.#unknown.size > 0
+  }
+
   /** See `Operation.checkpoint`. */
   async take<T>(name: string, fn: () => T): Promise<Awaited<T>> {
     checkedName(name, 'checkpoint')
     checkOnce(fn, 'checkpoint')
-    const { lease, owner } = this.#claim
+    const { call, lease, owner, over } = this.#claim
     const id = `${owner} ${name}`
     const outer = surrounding.getStore() ?? []
     const own = this.#own.get(name)
@@ -52,21 +58,27 @@ export class Checkpoints {
     if (own !== undefined) return value as Awaited<T>
     // A step that is under way comes to its end, with those within it.
     const isWithin = outer.some((step) => step.startsWith(owner))
-    if (lease.isClosed || (this.#isOver && !isWithin)) throw lease.endedError()
+    if (lease.isClosed || this.#state === 'closed' || (this.#state === 'closing' && !isWithin)) throw lease.endedError()
     lease.assertHeld() // after a pause, the timer that ends the lease may not have fired yet
     if (this.#stored.size + this.#own.size >= MAX_CHECKPOINTS) throw tooMany()
-    const run = surrounding.run([...outer, id], () => this.#run(name, fn))
+    const underLock = innermost('locks')?.steps
+    underLock?.admit(call.key, outer)
+    // It is known before it begins: its first line may take a step.
+    const { promise: run, resolve } = Promise.withResolvers<Awaited<T>>()
     this.#own.set(name, run)
-    // What failed may be tried again in this attempt.
-    run.catch((error) => hasRun(error) || this.#own.delete(name))
+    // What has failed for certain may be tried again in this attempt.
+    const ended = run.catch((error) => hasRun(error) || (call.plan.hold && this.#unknown.has(name)) || this.#own.delete(name))
+    underLock?.add(call.key, id, Promise.race([over, ended]))
+    resolve(surrounding.run([...outer, id], () => this.#run(name, fn)))
     return run
   }
 
   /** Lets no other step begin, waits for those under way, and sends what is unsent. `false`: another attempt might repeat one. */
   async settle(): Promise<boolean> {
-    this.#isOver = true
+    this.#state = 'closing'
     // A map's iterator also comes to the steps that begin within these meanwhile.
     for (const step of this.#own.values()) await Promise.race([this.#claim.over, step]).catch(() => undefined)
+    this.#state = 'closed'
     if (this.isCutShort) this.#claim.lease.cutShort()
     await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))
     return this.#own.size === 0 || (this.#unsent.size === 0 && this.#claim.lease.end === undefined)
@@ -88,9 +100,9 @@ export class Checkpoints {
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
     const around = leasesAround()
     const value = await resultOf(fn).catch((error) => {
-      if (around.some(hasCut) || readable(() => comesOfAbort(error))) this.isCutShort = true
+      if (around.some(hasCut) || readable(() => comesOfAbort(error))) this.#unknown.add(name)
       const { plan } = this.#claim.call
-      if (plan.hold && plan.onError(error) === 'hold') this.isCutShort = true
+      if (plan.hold && plan.onError(error) === 'hold') this.#unknown.add(name)
       throw error
     })
     const kept = await this.#save(name, value)

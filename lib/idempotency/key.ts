@@ -1,6 +1,6 @@
 import { isPlain } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
-import { isPromise } from '../events.ts'
+import { answered, callHook, isPromise } from '../events.ts'
 import { canonicalKey, escapePart, type KeyPart } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
 import { sha256 } from '../runtime.ts'
@@ -21,14 +21,20 @@ export interface KeyParts {
 export function onceKey(operation: string, parts: KeyParts): RecordKey {
   // Canonical texts are prefix-free, so the two can't run into each other.
   const scope = Object.hasOwn(parts, 'scope') ? `s${canonicalScope(parts.scope)}` : ''
-  // What `fetch` and templates make of a key that is not set: all such requests would be one.
-  const key = parts.key === 'undefined' || parts.key === 'null' ? undefined : parts.key
-  return `once/${escapePart(operation)}/${sha256(`${scope}k${canonicalKey(key)}`)}` as RecordKey
+  return `once/${escapePart(operation)}/${sha256(`${scope}k${canonicalParts(parts.key)}`)}` as RecordKey
 }
+
+/** What `fetch` and templates make of a value that holds no key: all such requests would be one. */
+export const ACCIDENT: RegExp = /^(?:undefined|null|NaN|\[object \w+\])$/
+
+const canonicalParts = (key: KeyPart): string =>
+  canonicalKey(
+    (Array.isArray(key) ? key : [key]).map((part) => (typeof part === 'string' && ACCIDENT.test(part) ? undefined : part)),
+  )
 
 function canonicalScope(scope: KeyPart): string {
   try {
-    return canonicalKey(scope)
+    return canonicalParts(scope)
   } catch (cause) {
     if (!isAlonceError(cause, 'KEY_MISSING')) throw cause
     throw new AlonceError('KEY_MISSING', 'The scope, or a part of it, is missing: it names the tenant or caller.', { cause })
@@ -40,7 +46,11 @@ function canonicalScope(scope: KeyPart): string {
  *
  * @throws AlonceError `KEY_INVALID`
  */
-export const fingerprintOf = (payload: unknown, version = 0): string => `${version}:${sha256(canonicalJson({ payload }))}`
+export function fingerprintOf(payload: unknown, version = 0): string {
+  // Not refused: a request may have no body.
+  if (payload === undefined) callHook('fingerprint', () => answered(payload))
+  return `${version}:${sha256(canonicalJson({ payload }))}`
+}
 
 /**
  * What the payload is as JSON, whatever the order of members.

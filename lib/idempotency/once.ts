@@ -130,7 +130,7 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
       traceparent,
       outer: exposedIn(given ?? context),
       around: leasesAround(given ?? context),
-      signals: plan.hold ? signalsAmong(args) : [],
+      signals: plan.hold ? signalsAmong([...args, plan]) : [],
       startedAt,
       limit,
       report: reporter(plan, key, label),

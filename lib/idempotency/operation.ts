@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { AlonceError } from '../errors.ts'
-import { innermost, type LeaseSignal, noteEnd, outwards, type Run, resultOf } from '../lease/ended.ts'
+import { innermost, type LeaseSignal, noteEnd, outwards, type Run, resultOf, trimmed } from '../lease/ended.ts'
 import type { InProgress } from '../records/command.ts'
 import { escapePart } from '../records/key.ts'
 import type { Fence, RecordKey } from '../records/record.ts'
@@ -16,7 +16,10 @@ export interface Operation {
   readonly fence: Fence
   /** 1 at the first beginning of this payload. */
   readonly attempt: number
-  /** Aborts when the claim is lost or about to end, and when the attempt has ended: its reason says which. */
+  /**
+   * Aborts when the claim is lost or about to end, and when the attempt has ended: its reason says which. Stop by throwing:
+   * a function or a step that returns counts as done.
+   */
   readonly signal: LeaseSignal
   /** False when it runs without a record (`run-unprotected`). */
   readonly isProtected: boolean
@@ -26,7 +29,7 @@ export interface Operation {
    */
   downstreamKey(name: string): string
   /**
-   * Makes the lease last at least `ms` from now.
+   * Makes the lease last at least `ms` from now, as far as `timeoutMs` and the invocation go.
    *
    * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `STORE_UNAVAILABLE`
    */
@@ -36,7 +39,8 @@ export interface Operation {
    * failure, gets the value and does not run it. What `fn` throws comes out, and is not kept. A value that can't be kept (larger
    * than 256 KiB, not serializable, the store is away) is reported by the event `checkpoint-failed`: `fn` has run, so its value is
    * returned. For one that is too large or not serializable a later attempt gets `RECORD_UNREADABLE` (`onUnstorable`).
-   * At most 32 for an operation. An attempt that fails waits for those under way.
+   * At most 32 for an operation. An attempt that fails waits for those under way, and so does a lock within it. A step holds its
+   * whole database transaction: a rollback does not take a checkpoint back.
    *
    * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `KEY_INVALID` for the name,
    * `CONFIG_INVALID` for too many, `HELD_BY_CALLER` within itself, `RECORD_UNREADABLE`
@@ -82,7 +86,7 @@ export interface OwnedOperation extends Operation {
 /** A running operation, and the one whose code has called it. */
 interface Running extends Run {
   readonly operation: OwnedOperation
-  readonly outer: Running | undefined
+  outer: Running | undefined
 }
 
 /** Registered, so that two copies of this package in one process see the same operations. */
@@ -110,7 +114,7 @@ export function currentOperation(): Operation {
 }
 
 export function runWithin<R>(operation: Operation, body: () => R): Promise<Awaited<R>> {
-  const run: Running = { operation, outer: running().getStore() }
+  const run: Running = { operation, outer: trimmed(running().getStore()) }
   const result = running().run(run, () => resultOf(body))
   noteEnd(run, result)
   return result

@@ -27,7 +27,10 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   readonly scope?: (...args: A) => KeyPart
   /** Default: `reject` with `KEY_MISSING`. */
   readonly onMissingKey?: 'reject' | 'run-unprotected' | undefined
-  /** What must be equal when the key is: any JSON value. The same key with another one is refused (`FINGERPRINT_MISMATCH`). */
+  /**
+   * What must be equal when the key is: any JSON value. The same key with another one is refused (`FINGERPRINT_MISMATCH`).
+   * `undefined` gives a process warning: return `null` where there is nothing to compare.
+   */
   readonly fingerprint?: ((...args: A) => Payload) | undefined
   /**
    * Raise it when a deployment changes what `fingerprint` returns: fingerprints of different versions are not compared, so that a
@@ -41,8 +44,9 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    */
   readonly leaseMs?: number | undefined
   /**
-   * How long an attempt may take, in milliseconds: then `signal` aborts with `deadline`, renewal stops, and the lease runs out. Default:
-   * the invocation's remaining time on Lambda; elsewhere no limit, and an event `overdue` after 15 minutes.
+   * How long an attempt may take, in milliseconds: then `signal` aborts with `deadline`, renewal stops, and the lease runs out. Stop by
+   * throwing: what returns counts as done. Default: the invocation's remaining time on Lambda; elsewhere no limit, and an event
+   * `overdue` after 15 minutes.
    */
   readonly timeoutMs?: number | undefined
   /** How long to wait for the result of an attempt that is running, in milliseconds. Default: 0. */
@@ -56,7 +60,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   readonly retainMs?: number | undefined
   /**
    * Whether a result is kept. For functions that return their failures: with `(result) => result.ok` a failed one is given back, and the
-   * next call runs. Default: every result is kept.
+   * next call runs. `undefined` is no answer: the result is kept, and a process warning tells. Default: every result is kept.
    */
   // biome-ignore lint/suspicious/noExplicitAny: what the function returns, which is not known here; `unknown` would refuse `result.ok`.
   readonly storeWhen?: ((result: any) => boolean) | undefined
@@ -286,9 +290,15 @@ const unlessUnfinished =
 
 function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan, 'hold' | 'reconcile'> {
   if (typeof given === 'object' && typeof given?.reconcile === 'function')
-    return { hold: true, reconcile: (crashed) => given.reconcile(crashed) }
+    return { hold: true, reconcile: async (crashed) => awaited(await given.reconcile(crashed)) }
   if (given === 'retry' || given === 'hold') return { hold: given === 'hold', reconcile: undefined }
   throw configInvalid('onCrash', 'must be "retry", "hold" or { reconcile }, a function.')
+}
+
+/** A promise would be stored as a result that can't be, before anybody knows what it comes to. */
+async function awaited(decision: ReconcileDecision): Promise<ReconcileDecision> {
+  const { result } = Object(decision)
+  return isPromise(result) ? { ...Object(decision), result: await result } : decision
 }
 
 function codecOf(codec: Codec | undefined): Codec {
@@ -296,7 +306,7 @@ function codecOf(codec: Codec | undefined): Codec {
   if (typeof codec?.encode !== 'function' || typeof codec.decode !== 'function') {
     throw configInvalid('codec', 'must have the functions encode and decode.')
   }
-  if (!/^[\w.-]{1,32}$/.test(codec.id) || ['json', 'undefined'].includes(codec.id)) {
+  if (!/^[\w.-]{1,32}$/.test(codec.id) || ['json', 'undefined'].includes(codec.id ?? 'undefined')) {
     throw configInvalid('codec', 'must have an id of 1 to 32 letters, digits, ".", "_" or "-"; "json" and "undefined" are taken.')
   }
   return codec
@@ -335,6 +345,11 @@ export interface CrashedAttempt {
   readonly key: string
   readonly attempt: number
   readonly fence: Fence
+  /**
+   * Milliseconds since its lease has ended, at least. Its request may still be at the provider, who then finds nothing yet: say `hold`
+   * until the provider's longest time for a request has passed.
+   */
+  readonly ageMs: number
   /** What it had checkpointed, or attempts before it. */
   readonly checkpoints: { readonly [name: string]: unknown }
   /** Aborts when the finding out takes longer than its own lease. */

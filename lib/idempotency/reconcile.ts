@@ -68,12 +68,13 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
 }
 
 async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt> {
-  const { key } = claim.call
+  const { key, plan } = claim.call
   const { crashed, epoch } = claim.started
   return {
     key,
     attempt: crashed?.attempt ?? 0,
     fence: crashed?.fence ?? (0 as Fence),
+    ageMs: Math.max(0, plan.store.now().earliest - (crashed?.expiresAtMs ?? 0)),
     checkpoints: await checkpoints.left(),
     signal: claim.lease.signal,
     downstreamKey: (name) => downstreamKeyOf({ record: key, epoch, name: checkedName(name) }),

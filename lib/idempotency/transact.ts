@@ -56,8 +56,10 @@ export async function completeInTransaction(
 export async function completeWithin(claim: Claim, transaction: object, value: unknown): Promise<TransactionOutcome> {
   const within = claim.call.plan.store.within?.(transaction)
   if (!within) throw unable(claim)
-  const { outcome } = await within.complete(await completionOf(claim, value))
-  return outcome === 'lost' ? { outcome, error: claim.lease.lose(outcome) } : { outcome, value, within }
+  const given = Promise.resolve(value)
+  const completion = given.then((known) => completionOf(claim, known))
+  const { outcome } = await within.complete(claim.call.key, completion)
+  return outcome === 'lost' ? { outcome, error: claim.lease.lose(outcome) } : { outcome, value: await given, within }
 }
 
 async function completionOf({ call, owner }: Claim, value: unknown): Promise<TokenCompletion> {

@@ -252,7 +252,7 @@ function wholeEvent(args: readonly unknown[]): unknown {
 
 /** There is no default: with a wrong prefix no record would be found, and everything would run again. */
 function prefixOf(keyPrefix: unknown): string {
-  if (typeof keyPrefix === 'string') return keyPrefix.trim()
+  if (typeof keyPrefix === 'string' && keyPrefix.trim() !== '') return keyPrefix.trim()
   throw configInvalid(
     'keyPrefix',
     'is required: the "keyPrefix" that the old code gave to Powertools or, if it gave none, the name of the Lambda function that wrote the records.',
@@ -331,6 +331,7 @@ function isMissing(payload: unknown): boolean {
   return (
     typeof payload === 'object' &&
     !isPromise(payload) &&
+    !('toJSON' in payload) &&
     Object.values(payload).every((part) => part === undefined || part === null)
   )
 }

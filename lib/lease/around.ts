@@ -20,7 +20,9 @@ export function leasesAround(context?: object): readonly Signalling[] {
 
 /** What a host or a caller hands to the function: middy's third argument, a `Request`, the signal of a lock. */
 export const signalsAmong = (args: readonly unknown[]): readonly AbortSignal[] =>
-  args.map((given) => readable(() => (given as Signalling).signal) ?? given).filter((one) => one instanceof AbortSignal)
+  args
+    .flatMap((given) => [given, ...['signal', 'abortSignal'].map((name) => readable(() => Object(given)[name]))])
+    .filter((one) => one instanceof AbortSignal)
 
 export const hasCut = (handle: Signalling | undefined): boolean => handle?.hasCut === true
 

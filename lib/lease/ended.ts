@@ -29,7 +29,8 @@ const SENTENCE: { readonly [end in LeaseEnd]: string } = {
   expired:
     'has expired: its lease could not be renewed in time, and another may have it soon. Stop the work that it protects. If this is not rare, use a longer leaseMs.',
   uncertain: 'may have been lost: an answer of the store is missing. Stop the work that it protects.',
-  deadline: 'has run out of time (timeoutMs, or the end of the invocation). Stop, or leave the rest to the next call.',
+  deadline:
+    'has run out of time (timeoutMs, or the end of the invocation). Throw to leave the rest to the next call: what returns counts as done.',
   released: 'was released. Do the work that it protects before the release.',
   finished: 'has finished. Do the work that belongs to it before the function returns.',
 }
@@ -59,8 +60,11 @@ export const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 export function comesOfAbort(thrown: unknown): boolean {
   const found = new Set([thrown])
   for (const error of found) {
-    const { name, cause, errors, suppressed } = Object(error)
-    if (error instanceof LeaseEndedError || ABORTS.includes(name) || name === 'TimeoutError') return true
+    const { name, type, reason, cause, errors, suppressed } = Object(error)
+    // node-fetch takes the name from its class, which a minifier renames.
+    if (ABORTS.includes(name) || name === 'TimeoutError' || type === 'aborted') return true
+    // Not by its class: another copy of this package has another one.
+    if (isAlonceError(error) && reason in CODE) return true
     if (!isAlonceError(error) && found.size < MAX_CAUSES) for (const one of [cause, errors, suppressed].flat()) found.add(one)
   }
   return false
@@ -92,7 +96,8 @@ export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
 
 /**
  * What `fn` comes to, awaited where it was called: a query of Prisma, Knex or Mongoose begins when somebody waits for it, and has to
- * find the lock and the operation that it belongs to. Promises in an array are awaited, all of them, and the first failure counts.
+ * find the lock and the operation that it belongs to. Promises in an array are awaited, all of them. An abort counts before other
+ * failures: it keeps a hold.
  *
  * @throws AlonceError `CONFIG_INVALID` for a generator
  */
@@ -101,7 +106,8 @@ export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
   refuseGenerator(value)
   if (!readable(() => Array.isArray(value) && value.some(isPromise))) return value
   const all = (value as unknown[]).map(async (one) => one)
-  await Promise.allSettled(all)
+  for (const one of await Promise.allSettled(all))
+    if ('reason' in one && readable(() => comesOfAbort(one.reason))) throw one.reason
   return Promise.all(all) as Promise<Awaited<R>>
 }
 
@@ -119,15 +125,26 @@ export function isStillRead(value: unknown): boolean {
 export interface Run {
   /** A queue in the process may start other code from here, as if it still belonged to this run. */
   isOver?: boolean
-  readonly outer: Run | undefined
+  outer: Run | undefined
   readonly lock?: Signalling | undefined
+  readonly steps?: LockSteps | undefined
   readonly operation?: Signalling
+}
+
+/** What a lock is told of the checkpoints under it. `key`: of their operation. */
+export interface LockSteps {
+  /** `within`: the ids of the steps around the new one. @throws LeaseEndedError when the lock is being given back */
+  admit(key: string, within: readonly string[]): void
+  /** `ended` never rejects. */
+  add(key: string, id: string, ended: Promise<unknown>): void
 }
 
 /** Of an operation's handle: tells it that a lease within it has ended before its time. */
 export const CUT_SHORT: unique symbol = Symbol.for('alonce.cut') as never
 
 export interface Signalling {
+  /** Of an operation. */
+  readonly key?: string
   readonly signal: LeaseSignal
   /** Its end may have stopped other work in the middle. */
   readonly hasCut?: boolean
@@ -143,6 +160,18 @@ export function outwards(from: Run | undefined, until?: (run: Run) => unknown): 
   const runs: Run[] = []
   for (let at = from; at && !until?.(at); at = at.outer) runs.push(at)
   return runs
+}
+
+/** One that has ended may still be waiting for its steps. So many are never within each other: they are earlier jobs. */
+const MAX_ENDED_RUNS = 16
+
+/** For a new run to be within. Where each job starts the next, all would be kept for ever. */
+export function trimmed<R extends Run>(from: R | undefined): R | undefined {
+  let ended = 0
+  for (let at: Run | undefined = from; at; at = at.outer) {
+    while (at.outer?.isOver && ended++ >= MAX_ENDED_RUNS) at.outer = at.outer.outer
+  }
+  return from
 }
 
 export const isEarly = (end: LeaseEnd): boolean => end !== 'released' && end !== 'finished'

@@ -182,6 +182,11 @@ export class Lease {
     return this.#inFlight
   }
 
+  /** Resolves when no renewal is under way, whatever has become of it. */
+  async idle(): Promise<void> {
+    await this.#inFlight?.catch(() => undefined)
+  }
+
   /** The record is being completed: nothing is renewed meanwhile, and a renewal under way may be refused without alarm. */
   pause(): void {
     this.#isPaused = true

@@ -49,10 +49,20 @@ export function fenced<W extends FencedWrite>(write: W, fence: Fence, options: F
   return {
     ...write,
     ...(Item ? { Item: withFence(Item, attribute, fence) } : { UpdateExpression: setting(write, `${name} = ${written}`) }),
-    ConditionExpression: ConditionExpression ? `(${ConditionExpression}) AND ${condition}` : condition,
+    ConditionExpression: ConditionExpression ? `${enclosed(ConditionExpression)} AND ${condition}` : condition,
     ExpressionAttributeNames: { ...ExpressionAttributeNames, [name]: attribute },
     ExpressionAttributeValues: { ...ExpressionAttributeValues, [value]: fence, ...(Key && { [written]: fence }) },
   } as unknown as Fenced<W>
+}
+
+/** DynamoDB refuses two pairs of parentheses around one expression. */
+function enclosed(condition: string): string {
+  let depth = 0
+  for (const sign of condition.trim().slice(0, -1)) {
+    depth += sign === '(' ? 1 : sign === ')' ? -1 : 0
+    if (depth === 0) return `(${condition})`
+  }
+  return condition
 }
 
 function attributeOf({ attribute = 'fence' }: FencedOptions): string {

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
-import { type LeaseSignal, noteEnd, type Run, resultOf } from '../lease/ended.ts'
+import { type LeaseSignal, noteEnd, type Run, resultOf, trimmed } from '../lease/ended.ts'
 import type { LambdaContext } from '../lease/invocation.ts'
 import { type Grant, Lease } from '../lease/lease.ts'
 import { startTiming } from '../lease/timing.ts'
@@ -10,6 +10,7 @@ import type { Store } from '../stores/store.ts'
 import type { GuardItem } from '../stores/transaction.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced } from './fenced.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
+import type { Steps } from './steps.ts'
 
 /** A lock that we hold, for as long as its lease is trusted. */
 export interface Lock extends AsyncDisposable, Disposable {
@@ -57,7 +58,7 @@ export interface Lock extends AsyncDisposable, Disposable {
   guard(): GuardItem
   /**
    * The same in a transaction that you have opened in the store's own PostgreSQL; `within` is its client. Call it first. Nobody takes
-   * the lock over until the transaction has ended, and no renewal gets through either: keep it shorter than the lease.
+   * the lock over until the transaction has ended, and no renewal gets through either: keep it well below two thirds of the lease.
    *
    * @throws LeaseEndedError when another has taken the lock over: the transaction can't be committed then. AlonceError `CONFIG_INVALID`;
    * and what the client throws, as it is
@@ -179,6 +180,7 @@ export class LeasedLock implements HeldLock {
   }
 
   readonly release = (): Promise<void> => {
+    this.#lease.look()
     this.#lease.finish('released')
     if (this.#lease.end === 'lost') return Promise.resolve()
     this.#released ??= this.#sendRelease()
@@ -199,7 +201,10 @@ export class LeasedLock implements HeldLock {
   async #guardWithin(transaction: object): Promise<void> {
     const { store, key } = this.#request
     if (!store.within) throw this.#unable()
-    const { outcome } = await store.within(transaction).guard(key, this.#grant)
+    const within = store.within(transaction)
+    // Between guarded transactions that follow each other, a renewal would never find the record free.
+    await this.#lease.idle()
+    const { outcome } = await within.guard(key, this.#grant)
     if (outcome === 'lost') throw this.#lease.lose(outcome)
   }
 
@@ -311,7 +316,7 @@ export async function releaseAll(store: Store): Promise<ReleasedAll> {
 interface Holding extends Run {
   readonly lock: HeldLock | undefined
   /** Of the code that called this code. */
-  readonly outer: Holding | undefined
+  outer: Holding | undefined
 }
 
 /** Registered, as `HELD` is. */
@@ -341,9 +346,11 @@ export function currentLock(): Lock {
   throw new AlonceError('CONFIG_INVALID', `There is no current lock: ${why}.`)
 }
 
-export function runHolding<R>(lock: HeldLock | undefined, fn: () => R): Promise<Awaited<R>> {
-  const run: Holding = { lock, outer: holding().getStore() }
-  const result = holding().run(run, () => resultOf(fn))
+export function runHolding<R>(lock: HeldLock | undefined, fn: () => R, steps?: Steps): Promise<Awaited<R>> {
+  const outer = trimmed(holding().getStore())
+  const run: Holding = { lock, outer, steps: steps ?? outer?.steps }
+  const returned = holding().run(run, () => resultOf(fn))
+  const result = steps ? returned.finally(() => steps.close()) : returned
   noteEnd(run, result)
   return result
 }

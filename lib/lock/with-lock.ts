@@ -1,7 +1,7 @@
 import { checkCall, checkWrappable, readable } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
-import { isStillRead } from '../lease/ended.ts'
+import { innermost, isStillRead, type Signalling } from '../lease/ended.ts'
 import { findContext } from '../lease/invocation.ts'
 import type { KeyPart } from '../records/key.ts'
 import { readClock } from '../stores/server-clock.ts'
@@ -11,6 +11,7 @@ import { heldByCaller, isOwnGrant, ownLock, runHolding } from './lock.ts'
 import { type LockSettings, lockSettings, type WithLockOptions } from './options.ts'
 import { lockRequests, report } from './request.ts'
 import { acquireAll } from './several-keys.ts'
+import { Steps } from './steps.ts'
 
 /** With these options the code never runs without the lock. */
 export interface Protected {
@@ -47,7 +48,7 @@ export async function withLock(options: WithLockOptions, fn: (lock: Lock) => unk
 
 /** How the code is to run. */
 export type Entered =
-  | { readonly as: 'holder'; readonly lock: HeldLock }
+  | { readonly as: 'holder'; readonly lock: HeldLock; readonly around: readonly Signalling[] }
   | { readonly as: 'skipped' }
   | { readonly as: 'unprotected' }
 
@@ -69,7 +70,7 @@ export async function enter<A extends readonly unknown[]>(
   const own = ownLock(requests, context)
   if (own) throw heldByCaller(own) // with `skip` too: a job that is wrapped twice would never run
   const around = leasesAround(given)
-  const entered = await take(settings, requests)
+  const entered = await take(settings, requests, around)
   const end = earlyEndOf(around)
   if (!end) return entered
   if (entered.as === 'holder') await entered.lock[Symbol.asyncDispose]()
@@ -79,10 +80,11 @@ export async function enter<A extends readonly unknown[]>(
 async function take<A extends readonly unknown[]>(
   settings: LockSettings<A>,
   requests: ReturnType<typeof lockRequests>,
+  around: readonly Signalling[],
 ): Promise<Entered> {
   try {
     const outcome = await acquireAll(requests)
-    if (outcome.lock) return { as: 'holder', lock: outcome.lock }
+    if (outcome.lock) return { as: 'holder', lock: outcome.lock, around }
     const { held, request } = outcome
     if (settings.onHeld === 'reject' || isOwnGrant(held.holder)) throw lockHeld(request, held)
     report(request, 'skipped', { fence: held.fence, holder: held.holder.label })
@@ -103,13 +105,17 @@ export async function runUnder<R>(entered: Entered, fn: (lock: Lock | undefined)
       return undefined
     case 'unprotected':
       return await runHolding(undefined, () => fn(undefined))
-    case 'holder':
+    case 'holder': {
+      const { lock, around } = entered
+      const steps = around.length > 0 ? new Steps(lock.locks[0] ?? lock, around, innermost('locks')?.steps) : undefined
       try {
-        const value = await runHolding(entered.lock, () => fn(entered.lock))
-        if (isStillRead(value)) entered.lock.silence()
+        const value = await runHolding(lock, () => fn(lock), steps)
+        if (isStillRead(value)) lock.silence()
         return value
       } finally {
-        await entered.lock[Symbol.asyncDispose]()
+        await lock[Symbol.asyncDispose]()
+        steps?.end()
       }
+    }
   }
 }

@@ -8,7 +8,9 @@ type Searched = Parameters<typeof search>[1]
 const MAX_EXPRESSION_CHARS = 1024
 const LITERAL = /'[^']*'|`[^`]*`/g
 /** `['user', 'id']` is a list of two texts, where `["user", "id"]` selects two members. */
-const ONLY_TEXTS = /^[\s[]*'[\s[\],']*$/
+const ONLY_TEXTS = /^\s*'\s*$|(?<!contains\(\s*)[[{](\s*(\w+\s*:\s*)?'\s*,?)+[\]}]/
+/** What `powertools_base64` makes of bytes that are no UTF-8: different ones become the same text. */
+const UNDECODED = '\ufffd'
 
 /**
  * A key function from a JMESPath expression over the first argument: the event, or a batch's record. Powertools' functions
@@ -27,7 +29,9 @@ export function jmespath(expression: string): (event: unknown) => KeyPart {
   checkExpression(expression, find)
   return (event) => {
     try {
-      return (find(event) ?? undefined) as KeyPart
+      const found = find(event) ?? undefined
+      const isLossy = expression.includes('powertools_base64') && JSON.stringify(found)?.includes(UNDECODED)
+      return (isLossy ? undefined : found) as KeyPart
     } catch (error) {
       throw unusable(expression, error)
     }

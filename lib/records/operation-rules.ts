@@ -16,7 +16,7 @@ import {
   type Transitioned,
 } from './command.ts'
 import { isLate, mustWithdraw, stillLate, withdraw } from './late.ts'
-import type { Fence, OnceRecord } from './record.ts'
+import type { Crashed, Fence, OnceRecord } from './record.ts'
 import { DAY_MS, type Moment } from './time.ts'
 
 /**
@@ -82,7 +82,7 @@ function begin(record: OnceRecord | undefined, command: OnceBegin, moment: Momen
     expiresAtMs,
     fingerprint: command.fingerprint ?? (samePayload ? record.fingerprint : undefined),
     hold,
-    crashed: mustReconcile ? (record.crashed ?? { fence: record.fence, attempt: record.attempt }) : undefined,
+    crashed: mustReconcile ? crashedIn(record) : undefined,
     checkpoints: samePayload ? record.checkpoints : {},
     epoch: record?.epoch ?? 0,
     tombstone,
@@ -92,6 +92,10 @@ function begin(record: OnceRecord | undefined, command: OnceBegin, moment: Momen
   }
   return next(begun, started(begun, record?.status === 'in-progress'))
 }
+
+/** The attempt whose outcome is open, if the record's owner does not come back. */
+export const crashedIn = ({ crashed, fence, attempt, expiresAtMs }: OnceRecord): Crashed =>
+  crashed ?? { fence, attempt, expiresAtMs }
 
 /**
  * Whether the record stands in the sender's way (V7): a kept result, a live lease, a held attempt of any age, or another payload under

@@ -145,6 +145,8 @@ export interface OnceRecord extends Head {
 export interface Crashed {
   readonly fence: Fence
   readonly attempt: number
+  /** The end of its lease. No rule depends on it, and records that were written before it have none. */
+  readonly expiresAtMs?: number | undefined
 }
 
 /**

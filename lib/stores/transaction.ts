@@ -77,8 +77,11 @@ export interface Transactions {
  * thrown it, so that the caller's own retries know it.
  */
 export interface Within {
-  /** After `lost` the transaction can't be committed any more. */
-  complete(command: TokenCompletion): Promise<{ readonly outcome: 'completed' } | Lost>
+  /**
+   * Takes the record at once, before `completion` is there: by then the connection may be in another transaction. After `lost` the
+   * transaction can't be committed any more.
+   */
+  complete(key: RecordKey, completion: Promise<TokenCompletion>): Promise<{ readonly outcome: 'completed' } | Lost>
   /** Nobody takes the lock over until the transaction has ended. After `lost` it can't be committed any more. */
   guard(key: RecordKey, grant: { readonly owner: string; readonly fence: Fence }): Promise<{ readonly outcome: 'held' } | Lost>
   /**

@@ -24,7 +24,7 @@ export const settled = (record: OnceRecord): OnceRecord =>
     attempt: 1,
     expiresAtMs: mark(record.expiresAtMs),
     retainUntilMs: mark(record.retainUntilMs),
-    crashed: record.crashed && { fence: (FENCE - 1) as Fence, attempt: 1 },
+    crashed: record.crashed && { fence: (FENCE - 1) as Fence, attempt: 1, expiresAtMs: PAST },
     purgeAtMs: record.purgeAtMs && (record.purgeAtMs < NOW + RETAIN_MS ? NOW + DAY_MS : NOW + RETAIN_MS),
     epoch: 0,
     withdrawn: record.withdrawn?.map(({ owner }) => ({ owner, atMs: NOW }) satisfies Complete<Withdrawal>),

@@ -7,6 +7,15 @@ describe('the record’s key', () => {
     expect(onceKey('charge', { key: 'p1' })).toMatch(/^once\/charge\/[\w-]{43}$/)
   })
 
+  test.each([
+    { key: ['shop', 'undefined'] },
+    { key: '[object Promise]' },
+    { key: 'k', scope: 'undefined' },
+    { key: 'k', scope: ['eu', 'null'] },
+  ])('I20 is missing where a part or the scope is such a text: %j', (parts) => {
+    expect(() => onceKey('charge', parts)).toThrow(expect.objectContaining({ code: 'KEY_MISSING' }))
+  })
+
   test.each(['undefined', 'null'])('I20 is missing where a client has made the text "%s" of it', (key) => {
     expect(() => onceKey('charge', { key })).toThrow(expect.objectContaining({ code: 'KEY_MISSING' }))
   })

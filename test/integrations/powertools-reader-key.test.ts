@@ -51,6 +51,8 @@ describe('the key is the one that Powertools computes', () => {
     ],
     ['a map, which is {} there', { of: new Map([['a', 1]]), n: 1 }],
     ['a member named __proto__', JSON.parse('{"__proto__":{"a":1},"b":2}')],
+    ['a date', new Date(0)],
+    ['a URL', new URL('https://example.com/p1')],
     ['text that is not ASCII', { naïve: '💶' }],
   ])('%s', async (_what, payload) => {
     vi.spyOn(console, 'warn').mockImplementation(() => undefined)

@@ -277,6 +277,7 @@ describe('the reader’s options', () => {
   test.each<[string, Partial<PowertoolsReaderOptions>]>([
     ['tableName', { tableName: undefined }],
     ['keyPrefix', { keyPrefix: undefined }],
+    ['keyPrefix', { keyPrefix: ' ' }],
     ['hashFunction', { hashFunction: 'no-such-hash' }],
     ['payload', { payload: 'id' as never }],
     ['payload', { payload: async () => 'id' }],

@@ -34,6 +34,8 @@ describe('a fenced write', () => {
   test('the caller’s condition holds as well, whatever it is made of', () => {
     const write = { TableName, Key, UpdateExpression: 'SET cents = :c', ConditionExpression: 'cents > :c OR vip = :yes' }
     expect(fenced(write, fence).ConditionExpression).toBe(`(cents > :c OR vip = :yes) AND ${CONDITION}`)
+    const enclosedTwice = { ...write, ConditionExpression: '(cents > :c) OR (vip = :yes)' }
+    expect(fenced(enclosedTwice, fence).ConditionExpression).toBe(`((cents > :c) OR (vip = :yes)) AND ${CONDITION}`)
   })
 
   test('the caller’s names and values stay, even when they are ours', () => {

@@ -1,10 +1,14 @@
+import { setImmediate } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import middy from '@middy/core'
 import { currentOperation, makeLocked, withLock } from 'alonce'
 import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import type { APIGatewayProxyEventV2 } from 'aws-lambda'
 import { Hono } from 'hono'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { sleep } from '../../lib/runtime.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
 import { albEvent, httpEvent, restEvent } from '../scenarios/http/entrances.ts'
 import { World } from '../support/world.ts'
@@ -526,4 +530,45 @@ describe('a reconcile function finds out what became of a request whose process 
       })
     }
   })
+})
+
+test('H3 a response counts as one where a server has replaced the global class, as @hono/node-server 1 does', async () => {
+  const answer = Response.json({ id: 1 }, { status: 201 })
+  vi.stubGlobal('Response', class extends Response {})
+  onTestFinished(() => void vi.unstubAllGlobals())
+  // The memory store has no transactions: that is the next refusal after the one of the response.
+  const pay = fetchIdempotency(() => currentOperation().transact([], answer), options())
+  await expect(pay(post())).rejects.toMatchObject({ option: 'store' })
+})
+
+test('I41 clones live as long as the bodies that they are of: some versions of Node cancel the body with its clone', async () => {
+  setFlagsFromString('--expose-gc')
+  const collect = runInNewContext('gc') as () => void
+  const clones: WeakRef<object>[] = []
+  const watched = <M extends Request | Response>(message: M): M => {
+    const clone = message.clone.bind(message)
+    return Object.defineProperty(message, 'clone', { value: () => clones[clones.push(new WeakRef(clone())) - 1]?.deref() })
+  }
+  const request = watched(post())
+  const response = await fetchIdempotency(() => watched(new Response('paid')), options())(request)
+  await setImmediate()
+  collect()
+  expect(clones.map((clone) => clone.deref() !== undefined)).toEqual([true, true])
+  expect([await request.text(), await response.text()]).toEqual(['{}', 'paid'])
+})
+
+test('I52 work in the stream of a response still hears that its time is over', async () => {
+  const world = new World()
+  const client = world.client()
+  const answer = (): Response => {
+    const { signal } = currentOperation()
+    const start = async (stream: ReadableStreamDefaultController): Promise<void> => {
+      await sleep(client.timer, 5000)
+      stream.enqueue(Buffer.from(signal.aborted ? 'stopped' : 'charged'))
+      stream.close()
+    }
+    return new Response(new ReadableStream({ start }))
+  }
+  const pay = fetchIdempotency(answer, { store: memoryStore({ runtime: client }), operation: 'pay', timeoutMs: 1000 })
+  expect(await (await world.run(pay(post()))).text()).toBe('stopped')
 })

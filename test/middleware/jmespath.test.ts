@@ -31,6 +31,7 @@ describe('a JMESPath key', () => {
     ['powertools_json(body).paymentId', { body: '{}' }],
     ['powertools_json(body).paymentId', { body: 'no JSON' }],
     ['powertools_base64_gzip(body)', { body: 'AAAA' }],
+    ['powertools_base64(key)', { key: Buffer.of(0, 201).toString('base64') }],
     ['items[*].id', { items: [] }],
     ['paymentId', null],
   ])('I20 %s of an event that lacks it is a missing key: %j', async (expression, event) => {
@@ -77,16 +78,33 @@ describe('a JMESPath key', () => {
   })
 })
 
-test.each(["['user', 'productId']", "'paymentId'", '`"id"`'])('%s would make all calls one, and is refused', (expression) => {
+test.each([
+  "['user', 'productId']",
+  "'paymentId'",
+  '`"id"`',
+  "powertools_json(body).['user', 'id']",
+  "headers.['idempotency-key']",
+  "{ user: 'user', id: 'id' }",
+  "join('-', ['user', 'id'])",
+])('%s would make all calls one, and is refused', (expression) => {
   expect(() => jmespath(expression)).toThrow(/the same for every event/)
 })
 
-test.each(['@', '*', '[0]', 'keys(@)', 'to_string(@)', 'to_string([0])', "['refund', id]", "tenant || 'ours'", "[0] || 'none'"])(
-  '%s is not',
-  (expression) => {
-    expect(() => jmespath(expression)).not.toThrow()
-  },
-)
+test.each([
+  '@',
+  '*',
+  '[0]',
+  'keys(@)',
+  'to_string(@)',
+  'to_string([0])',
+  "['refund', id]",
+  "tenant || 'ours'",
+  "[0] || 'none'",
+  "items[?contains(['a', 'b'], kind)].id",
+  "items[?kind == 'a'].id",
+])('%s is not', (expression) => {
+  expect(() => jmespath(expression)).not.toThrow()
+})
 
 test('a call with a key does not run unprotected because its fingerprint misses something', async () => {
   const charge = makeIdempotent(async (_: object) => 'charged', {

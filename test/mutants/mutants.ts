@@ -226,13 +226,13 @@ const bugs = {
     },
     {
       name: 'a re-sent begin does not report the crashed attempt',
-      find: 'crashed: mustReconcile ? (record.crashed ?? { fence: record.fence, attempt: record.attempt }) : undefined,',
+      find: 'crashed: mustReconcile ? crashedIn(record) : undefined,',
       replace: 'crashed: undefined,',
     },
     {
       name: 'reconcile is asked about an attempt that has only asked itself',
-      find: '(record.crashed ?? {',
-      replace: '(undefined ?? {',
+      find: '  crashed ?? { fence,',
+      replace: '  undefined ?? { fence,',
     },
   ],
   'stores/dynamodb/clock.ts': [
@@ -463,7 +463,7 @@ const bugs = {
   'lock/fenced.ts': [
     {
       name: 'a fenced write forgets the caller’s condition',
-      find: 'ConditionExpression ? `(${ConditionExpression}) AND ${condition}` : condition',
+      find: 'ConditionExpression ? `${enclosed(ConditionExpression)} AND ${condition}` : condition',
       replace: 'condition',
     },
     {
@@ -698,8 +698,8 @@ const bugs = {
   'middleware/jmespath.ts': [
     {
       name: 'a key that JMESPath does not find is the text “null”',
-      find: '(find(event) ?? undefined) as KeyPart',
-      replace: "(find(event) ?? 'null') as KeyPart",
+      find: 'find(event) ?? undefined',
+      replace: "find(event) ?? 'null'",
     },
   ],
   'middleware/middy/middlewares.ts': [

@@ -98,15 +98,20 @@ async function finish<A>(attempt: Attempt, { answers, rest, run, refuse, setting
   /** What the handler has given to `transact` or `complete`. If that was written, it is the answer, whatever the handler returns. */
   let offered: { readonly answer: A; readonly kept: unknown } | undefined
   let reading: Promise<unknown> | undefined
-  const offer = async <R>(source: 'transact' | 'complete', result: R, write: (kept: unknown) => Promise<unknown>): Promise<R> => {
-    reading = keptOf(result, answers, source)
-    const kept = await reading
-    offered = { answer: result as unknown as A, kept }
-    await write(kept)
+  const offer = async <R>(
+    source: 'transact' | 'complete',
+    result: R,
+    write: (kept: Promise<unknown>) => Promise<unknown>,
+  ): Promise<R> => {
+    reading = keptOf(result, answers, source).then((kept) => {
+      offered = { answer: result as unknown as A, kept }
+      return kept
+    })
+    await Promise.all([reading, write(reading)])
     return result
   }
   const writing: Writing = {
-    transact: (items, result) => offer('transact', result, (kept) => attempt.transact(items, kept)),
+    transact: (items, result) => offer('transact', result, async (kept) => attempt.transact(items, await kept)),
     complete: (result, { within }) => offer('complete', result, (kept) => attempt.completeWithin(within, kept)),
   }
   let answer: A
@@ -118,8 +123,9 @@ async function finish<A>(attempt: Attempt, { answers, rest, run, refuse, setting
     await attempt.fail(error)
     throw error
   }
-  if (isStillRead(answer)) attempt.silence()
   const { kept, policy, isStream } = await judged(answer, answers, settings)
+  // Not before its body is read: the work may go on in there.
+  if (isStillRead(answer)) attempt.silence()
   // A transaction that the handler has not waited for must begin before the attempt ends.
   await reading?.catch(() => undefined)
   let outcome: unknown

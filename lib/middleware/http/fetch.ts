@@ -45,12 +45,22 @@ async function requestOf(request: Request): Promise<HttpRequest> {
     method: request.method.toUpperCase(),
     path: pathname,
     query: [...searchParams],
-    body: request.body ? new Uint8Array(await request.clone().arrayBuffer()) : new Uint8Array(0),
+    body: request.body ? await bodyOf(request) : new Uint8Array(0),
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]
     },
   }
+}
+
+/** Each clone lives as long as the original's body: Node before 22.21 and 24.7 may cancel that body when the clone is collected. */
+const clones = /* @__PURE__ */ new WeakMap<object, object>()
+
+/** Of a clone: somebody else reads the original. */
+async function bodyOf(original: Request | Response): Promise<Uint8Array> {
+  const clone = original.clone()
+  if (original.body) clones.set(original.body, clone)
+  return new Uint8Array(await clone.arrayBuffer())
 }
 
 /** The shape of Lambda's answers, so that one record serves both. */
@@ -62,7 +72,8 @@ interface Kept {
 }
 
 const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
-  isAnswer: (value) => value instanceof Response,
+  // Not by its class: some servers replace the global one.
+  isAnswer: (value): value is Response => 'bodyUsed' in Object(value) && 'status' in Object(value),
   status: statusOf,
   keep: (answer) => keep(answer, omitted),
   replay: (kept) => replayed(kept, omitted),
@@ -78,8 +89,7 @@ async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ r
     return 'streams'
   }
   const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name)))
-  // The caller reads the original: a clone is what may be read here.
-  return { kept: { statusCode: statusOf(answer), headers, ...encoded(new Uint8Array(await answer.clone().arrayBuffer())) } }
+  return { kept: { statusCode: statusOf(answer), headers, ...encoded(await bodyOf(answer)) } }
 }
 
 function encoded(bytes: Uint8Array): Pick<Kept, 'body' | 'isBase64Encoded'> {

@@ -1,3 +1,4 @@
+import { ACCIDENT } from '../../idempotency/key.ts'
 import type { Payload } from '../../idempotency/options.ts'
 import { sha256 } from '../../runtime.ts'
 
@@ -66,8 +67,6 @@ const QUOTED = /^"((?:[\x20\x21\x23-\x5b\x5d-\x7e]|\\["\\])*)"(.*)$/
 const PARAMETERS = /^(?: *; *[a-z*][a-z0-9_.*-]*(?:=(?:"(?:[^"\\]|\\.)*"|[^;" ]+))?)*$/
 /** What many clients send. A comma is what joins two headers of one name. */
 const BARE = /^[\x20\x21\x23-\x2b\x2d-\x7e]+$/
-/** What JavaScript sends for a variable that holds no key: all requests of that client would be one. */
-const ACCIDENT = /^(?:undefined|null|NaN|\[object \w+\])$/
 
 /**
  * The key in the values of the header `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header): a string of structured

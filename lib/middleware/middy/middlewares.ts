@@ -7,7 +7,7 @@ import { type IdempotencyOptions, planOf } from '../../idempotency/options.ts'
 import type { HeldLock, Lock } from '../../lock/lock.ts'
 import { type LockOptions, lockSettings } from '../../lock/options.ts'
 import { enter, type Protected, settingsFor } from '../../lock/with-lock.ts'
-import { answerEarly, type Ending, endReturned, endThrown, expose, type MiddyRequest, take } from './request.ts'
+import { answerEarly, type Ending, endReturned, endThrown, expose, type MiddyRequest, registryOf, take } from './request.ts'
 
 export { aloncePlugin, type PluginConfig } from './plugin.ts'
 
@@ -53,7 +53,11 @@ export function idempotent<TEvent = unknown>(
       case 'unprotected':
         return expose(request, 'operation', begun.handle)
       case 'run':
-        take(request, { by, end: (ending) => endAttempt(begun.attempt, ending) })
+        take(request, {
+          by,
+          end: (ending) => endAttempt(begun.attempt, ending),
+          settle: () => begun.attempt.checkpoints.settle(),
+        })
         return expose(request, 'operation', begun.attempt.handle)
     }
   }
@@ -125,7 +129,7 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
       case 'unprotected':
         return expose(request, 'lock', undefined)
       case 'holder':
-        take(request, { by, end: (ending) => endLock(entered.lock, ending) })
+        take(request, { by, end: (ending) => endLock(entered.lock, ending, request) })
         return expose(request, 'lock', entered.lock)
     }
   }
@@ -136,7 +140,9 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
 }
 
 /** Never throws: an event reports a release that fails, which hides neither the response nor an error. */
-async function endLock(lock: HeldLock, ending: Ending): Promise<unknown> {
+async function endLock(lock: HeldLock, ending: Ending, request: MiddyRequest): Promise<unknown> {
+  // The steps of an operation before it in the chain run under this lock.
+  if (ending.as === 'threw') for (const { settle } of registryOf(request).taken) await settle?.()
   if (ending.as === 'still-running') lock.stop()
   else await lock[Symbol.asyncDispose]()
   return ending.as === 'returned' ? ending.value : undefined

@@ -28,6 +28,8 @@ export interface Taken {
   readonly by: symbol
   /** Resolves to the response: another one only when a newer attempt's outcome counts. */
   end(ending: Ending): Promise<unknown>
+  /** Of an operation: waits for its steps that are under way. */
+  settle?(): Promise<unknown>
 }
 
 /** What the plugin has seen of a request. */

@@ -18,10 +18,14 @@ export const operationFields = (record: OnceRecord): Optional => ({
   hd: number(record.hold ? 1 : undefined),
   cp: record.status === 'completed' ? undefined : map(record.checkpoints, text),
   e: number(record.epoch || undefined),
-  cr: record.crashed && { M: withoutUndefined({ f: number(record.crashed.fence), n: number(record.crashed.attempt) }) },
+  cr: record.crashed && crashedField(record.crashed),
   tk: text(record.token),
   r: number(record.retainUntilMs),
   ...(record.result && resultFields(record.result)),
+})
+
+const crashedField = ({ fence, attempt, expiresAtMs }: Crashed): AttributeValue => ({
+  M: withoutUndefined({ f: number(fence), n: number(attempt), x: number(expiresAtMs) }),
 })
 
 export const resultFields = ({ form, codec, body, traceparent }: StoredResult): ResultFields => ({
@@ -68,6 +72,7 @@ const crashedOf = (fields: Fields | undefined): Crashed | undefined =>
   fields && {
     fence: fields.needed(fields.number('f'), 'f') as Fence,
     attempt: fields.needed(fields.number('n'), 'n'),
+    expiresAtMs: fields.number('x'),
   }
 
 function statusOf(fields: Fields): OnceRecord['status'] {

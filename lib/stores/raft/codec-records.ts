@@ -15,7 +15,7 @@ import { dictionary, list, type Optional, optional, struct, union } from './code
 import { boolean, branded, choice, type Format, number, text } from './codec-values.ts'
 
 export const fence: Format<Fence> = branded<number, Fence>(number)
-export const crashed: Optional<Crashed> = optional(struct<Crashed>({ fence, attempt: number }))
+export const crashed: Optional<Crashed> = optional(struct<Crashed>({ fence, attempt: number, expiresAtMs: optional(number) }))
 export const checkpoints: Format<{ readonly [name: string]: string }> = dictionary(text)
 export const label: Optional<string> = optional(text)
 const sinceMs = optional(number)

@@ -19,9 +19,9 @@ export class RecordsWithin implements Within {
     this.#call = call
   }
 
-  async complete(command: TokenCompletion): Promise<{ readonly outcome: 'completed' } | Lost> {
-    const { key, owner } = command
-    const seen = await this.#rows.lock(key, 'write')
+  async complete(key: RecordKey, completion: Promise<TokenCompletion>): Promise<{ readonly outcome: 'completed' } | Lost> {
+    const [seen, command] = await Promise.all([this.#rows.lock(key, 'write'), completion])
+    const { owner } = command
     const found = recordOf(seen?.row, key)
     if (seen && found) {
       const { earliest, latest } = seen.now

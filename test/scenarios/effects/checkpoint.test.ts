@@ -20,6 +20,14 @@ const failing = (s: Stage, actor: Actor, use: (operation: Operation) => Promise<
   )
 
 describe.each(backends)('recovery points on $name', (backend) => {
+  test('I51 a step within itself is refused before its first await, too', async () => {
+    const s = await stage(backend)
+    const call = withIdempotency(options(s.actor()), ({ checkpoint }) =>
+      checkpoint('pay', () => checkpoint('pay', () => 'inner')),
+    )
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'HELD_BY_CALLER' } })
+  })
+
   test('what was done before a failure is not done again: the next attempt gets its value', async () => {
     const s = await stage(backend)
     const [a, b] = [s.actor(), s.actor()]

@@ -7,6 +7,7 @@ import {
   electLeader,
   type Operation,
   releaseAll,
+  TransactionRefusedError,
   withIdempotency,
   withLock,
 } from 'alonce'
@@ -16,7 +17,7 @@ import { idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { sleep, systemRuntime } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
-import { type Actor, GRACE, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
+import { type Actor, GRACE, keyOf, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
 
 const base = (actor: Actor) =>
   ({ store: actor.store, operation: 'charge', key: 'p1', leaseMs: LEASE, onEvent: actor.onEvent }) as const
@@ -168,6 +169,12 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     ['one of several', new AggregateError([new Error(), AbortSignal.abort().reason]), { error: { code: 'IN_PROGRESS' } }],
     ['one of several causes', new Error('failed', { cause: [AbortSignal.abort().reason] }), { error: { code: 'IN_PROGRESS' } }],
     ['what Axios makes of an abort', new DOMException('', 'CanceledError'), { error: { code: 'IN_PROGRESS' } }],
+    ['that of node-fetch, minified', Object.assign(new Error(), { type: 'aborted' }), { error: { code: 'IN_PROGRESS' } }],
+    [
+      'but not a refused transaction',
+      new TransactionRefusedError({ outcome: 'refused', index: 0, reason: 'x' }, keyOf('a', 1)),
+      { value: 'ran' },
+    ],
     [
       'but not the time-out of a store',
       new AlonceError('STORE_UNAVAILABLE', '', { cause: new DOMException('', 'TimeoutError') }),
@@ -297,7 +304,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     const options = { ...base(s.actor()), onCrash: 'hold' } as const
     const order = ({ checkpoint }: Operation) =>
       withLock({ store: options.store, key: 'account' }, (lock) =>
-        Promise.all([checkpoint('charge', () => untilAborted(lock)), declined()]),
+        Promise.all([checkpoint('charge', () => untilAborted(lock)), declined()]).finally(lock.release),
       )
     await s.world.run(outcome(withIdempotency(options, order)))
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })

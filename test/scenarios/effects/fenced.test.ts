@@ -120,6 +120,17 @@ describe.skipIf(dynamodbMissing)('a fenced write', () => {
     expect(await s.accounts.read('alice')).toMatchObject({ cents: 8, fence: lock.fence })
   })
 
+  test.each(['(attribute_not_exists(pk))', '(cents = cents2) OR (attribute_not_exists(pk))', undefined])(
+    'L39 may be fenced by two locks, with the condition %s',
+    async (ConditionExpression) => {
+      const s = await setting()
+      const lock = await s.acquire(s.actor())
+      const write = { TableName: s.accounts.TableName, Item: s.accounts.key('alice'), ConditionExpression }
+      await s.send(new PutCommand(lock.fenced(lock.fenced(write, { attribute: 'a' }), { attribute: 'b' })))
+      expect(await s.accounts.read('alice')).toMatchObject({ a: lock.fence, b: lock.fence })
+    },
+  )
+
   test('it holds together with the application’s own condition and names', async () => {
     const s = await setting()
     const lock = await s.acquire(s.actor())

@@ -67,6 +67,35 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
     expect([record?.status, record?.crashed]).toEqual(['completed', undefined])
   })
 
+  test('I59 it is told how long ago the lease has ended, however often it has said `hold`', async () => {
+    const s = await stage(backend)
+    await crash(s)
+    const ages: number[] = []
+    const options = reconciling(s.actor(), ({ ageMs }) => (ages.push(ageMs) && ageMs < 60_000 ? 'hold' : 'retry'))
+    for (const expected of [{ error: { code: 'IN_PROGRESS' } }, { error: { code: 'IN_PROGRESS' } }, { value: 'ran' }]) {
+      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
+      await s.world.advance(40_000)
+    }
+    // Never more than has passed: the store's clock is known to some seconds only.
+    for (const [turn, ageMs] of ages.entries()) {
+      expect(ageMs).toBeGreaterThan(turn * 40_000)
+      expect(ageMs).toBeLessThanOrEqual(turn * 40_000 + GRACE + 500)
+    }
+  })
+
+  test('I59 a result that it has not waited for counts when it is there', async () => {
+    const s = await stage(backend)
+    await crash(s)
+    const call = (lookUp: () => Promise<string>) =>
+      s.world.run(
+        outcome(withIdempotency({ ...base(s.actor()), onCrash: { reconcile: () => ({ result: lookUp() }) } }, () => 'ran')),
+      )
+    expect(await call(() => Promise.reject(new Error('no answer')))).toMatchObject({ error: { message: 'no answer' } })
+    await s.world.advance(LEASE + GRACE)
+    expect(await call(async () => 'found')).toEqual({ value: 'found' })
+    expect(await call(async () => 'asked again')).toEqual({ value: 'found' })
+  })
+
   test('I59 it says both, as many clients do: no failed payment counts as done', async () => {
     const s = await stage(backend)
     await crash(s)

@@ -1,7 +1,7 @@
-import { type ErrorPolicy, makeIdempotent, withIdempotency } from 'alonce'
+import { type ErrorPolicy, makeIdempotent, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, stage } from '../idempotency/stage.ts'
@@ -120,5 +120,68 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     await first
     expect(told).toEqual(['out-of-time'])
     expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe('ran')
+  })
+})
+
+describe.each(backends)('a held operation on $name', (backend) => {
+  test.each([
+    ['I52 takes no step again whose outcome is unknown, whoever retries it', 'hold', 1, { error: { message: 'socket hang up' } }],
+    ['takes a step again that has failed for certain', 'retry', 2, { value: 'charged' }],
+  ] as const)('%s', async (_, onError, runs, expected) => {
+    const s = await stage(backend)
+    const charge = vi.fn<() => Promise<string>>().mockImplementationOnce(reset).mockResolvedValue('charged')
+    const call = withIdempotency({ ...base(s.actor()), key: 'p1', onError }, ({ checkpoint }) =>
+      checkpoint('charge', charge).catch(() => checkpoint('charge', charge)),
+    )
+    expect(await s.world.run(outcome(call))).toMatchObject(expected)
+    expect(charge).toHaveBeenCalledTimes(runs)
+  })
+
+  test.each(['option', 'abortSignal'])('I45 stays held after an abort with a reason of its own, by the %s', async (way) => {
+    const s = await stage(backend)
+    const [options, shutdown] = [{ ...base(s.actor()), key: () => 'p1' }, new AbortController()]
+    const charge = (_: object) => {
+      shutdown.abort(new Error('SIGTERM'))
+      shutdown.signal.throwIfAborted()
+    }
+    const first = makeIdempotent(charge, { ...options, signal: way === 'option' ? shutdown.signal : undefined })
+    await s.world.run(outcome(first({ [way]: shutdown.signal })))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
+  })
+
+  test('I54 stays held after the abort of a lock that another copy of the library has taken', async () => {
+    const s = await stage(backend)
+    vi.resetModules()
+    const copy = await import('alonce')
+    const options = { ...base(s.actor()), key: 'p1' }
+    const lock = await s.world.run(copy.acquireLock({ store: options.store, key: 'account' }))
+    await s.world.run(lock.release())
+    await s.world.run(outcome(withIdempotency(options, () => lock.signal.throwIfAborted())))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
+  })
+})
+
+describe.each(backends)('a failure that comes before any timer, on $name', (backend) => {
+  test.each([
+    ['an error', reset, false],
+    ['a result that is not stored', (): boolean => false, false],
+    ['an error under a lock', reset, true],
+  ] as const)('I45 after the lease has ended stays held: %s', async (_, failure, isLocked) => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), key: 'p1', storeWhen: Boolean, leaseMs: isLocked ? 60_000 : LEASE }
+    const charge = (): unknown => {
+      s.world.now += LEASE + GRACE // the event loop is blocked
+      return failure()
+    }
+    const lock = { store: options.store, key: 'account', leaseMs: LEASE, onEvent: options.onEvent }
+    await s.world.run(outcome(withIdempotency(options, isLocked ? () => withLock(lock, charge) : charge)))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
+  })
+
+  test('I45 in an array of promises does not hide a time-out', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), key: 'p1' }
+    await s.world.run(outcome(withIdempotency(options, () => [reset(), Promise.reject(new DOMException('', 'TimeoutError'))])))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
 })

@@ -14,6 +14,7 @@ import { Idempotent } from 'alonce/decorators'
 import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { idempotent } from 'alonce/middy'
 import { afterEach, describe, expect, test, vi } from 'vitest'
+import { innermost, outwards } from '../../../lib/lease/ended.ts'
 import { DAY_MS } from '../../../lib/records/time.ts'
 import { memoryStore } from '../../../lib/stores/memory.ts'
 import { backends } from '../../support/backends.ts'
@@ -379,6 +380,25 @@ describe.each(places)('$name on $on', ({ name, backend, wrap }) => {
     const answers = [await s.world.run(charge(p1)), await s.world.run(charge(p1)), await s.world.run(charge(p1))]
     expect(answers).toEqual([{ ok: false }, { ok: true }, { ok: true }])
   })
+
+  test('I57 a result of which storeWhen says nothing is kept, with a warning', async () => {
+    const s = await stage(backend)
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    let charges = 0
+    const charge = wrap(async () => ({ id: ++charges }), { ...options(s.actor()), storeWhen: (result) => result.ok })
+    expect([await s.world.run(charge(p1)), await s.world.run(charge(p1))]).toEqual([{ id: 1 }, { id: 1 }])
+    expect(warn).toHaveBeenCalledWith(expect.stringMatching(/storeWhen.*undefined/))
+  })
+
+  test('I38 a fingerprint that gives nothing compares nothing: a warning says so', async () => {
+    const s = await stage(backend)
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const charge = wrap(async () => 'charged', { ...options(s.actor()), fingerprint: (payment) => payment.amount })
+    await s.world.run(charge(p1))
+    expect(warn).not.toHaveBeenCalled()
+    await s.world.run(charge({ id: 'p2' }))
+    expect(warn).toHaveBeenCalledWith(expect.stringMatching(/fingerprint.*undefined/))
+  })
 })
 
 describe.each(backends)('on $name', (backend) => {
@@ -630,4 +650,28 @@ test('I53 batches and HTTP behind a durable function refuse as well', async () =
 test('I57 a batch takes no storeWhen: a record fails by an error', () => {
   const attempt = () => idempotentBatch(async () => undefined, { ...own(), storeWhen: () => false } as never)
   expect(attempt).toThrow(configInvalid('storeWhen'))
+})
+
+test('I39 an async handler that takes Lambda’s callback is refused: its failures would count as done', async () => {
+  const handler = async (_: Payment, __: object, callback: (error: Error) => void) => callback(new Error('provider is down'))
+  const [context, callback] = [{ getRemainingTimeInMillis: () => 5000 }, vi.fn()]
+  for (const call of [makeIdempotent(handler, own()), makeLocked(handler, { store: memoryStore(), key: 'k' })])
+    await expect(call(p1, context, callback)).rejects.toEqual(configInvalid('fn'))
+  expect(callback).not.toHaveBeenCalled()
+})
+
+test('a codec without an id is refused: nothing that it writes could be read', () => {
+  const codec = { encode: () => new Uint8Array(), decode: () => 1 } as never
+  expect(() => makeIdempotent((_: Payment) => 1, { ...own(), codec })).toThrow(configInvalid('codec'))
+})
+
+test.each(['locks', 'operations'] as const)('a job that starts its next turn keeps few of the earlier %s', async (kind) => {
+  const store = memoryStore()
+  const { promise: last, resolve } = Promise.withResolvers<number>()
+  const turn = async (n: number): Promise<void> => {
+    const job = () => void (n < 100 ? setImmediate(turn, n + 1) : resolve(outwards(innermost(kind)).length))
+    await (kind === 'locks' ? withLock({ store, key: n }, job) : withIdempotency({ store, operation: 'poll', key: n }, job))
+  }
+  await turn(0)
+  expect(await last).toBeLessThan(20)
 })

@@ -3,15 +3,17 @@ import { connect, createServer, type Socket } from 'node:net'
 import { PGlite } from '@electric-sql/pglite'
 import pg from 'pg'
 import postgres from 'postgres'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import {
   type AlonceEvent,
   acquireLock,
   currentOperation,
+  jsonCodec,
   type Operation,
   type Store,
   withIdempotency,
 } from '../../../lib/index.ts'
+import { fetchIdempotency } from '../../../lib/middleware/http/index.ts'
 import { memoryStore } from '../../../lib/stores/memory.ts'
 import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { PATIENT } from '../../support/patience.ts'
@@ -430,6 +432,48 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
       await transaction.run(`INSERT INTO ${table}_payments VALUES ('${key}')`)
     })
     // The operator's last request may have been late.
+    await lock.release()
+  })
+
+  test.each(['a function', 'HTTP'])(
+    'I34 a completion that is slow to be encoded does not land in the connection’s next transaction: %s',
+    async (entrance) => {
+      const client = new pg.Client(serverUrl('postgres'))
+      await client.connect()
+      onTestFinished(() => client.end())
+      const { promise: isNext, resolve } = Promise.withResolvers<void>()
+      const slowly = async (text: string) => isNext.then(() => Buffer.from(text))
+      const codec = { ...jsonCodec, id: 'slow', encode: (value: unknown) => slowly(JSON.stringify(value)) }
+      const options = { store, operation: randomUUID(), codec }
+      const pay = async <R>(result: R): Promise<R> => {
+        await client.query('BEGIN')
+        const completion = currentOperation().complete(result, { within: client })
+        await client.query('ROLLBACK; BEGIN')
+        resolve()
+        return completion.finally(() => client.query('COMMIT'))
+      }
+      const stream = new ReadableStream({ start: (body) => slowly('paid').then(() => body.close()) })
+      const request = new Request('https://api.example.com/', { method: 'POST', headers: { 'idempotency-key': 'p1' } })
+      const call =
+        entrance === 'HTTP'
+          ? fetchIdempotency(() => pay(new Response(stream)), options)(request)
+          : withIdempotency({ ...options, key: 'p1' }, () => pay('paid'))
+      await expect(call).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'within' })
+      expect(await withIdempotency({ ...options, key: 'p1' }, () => 'ran')).toBe('ran')
+    },
+  )
+
+  test('L26 guard: a renewal that waits for the last transaction gets through before the next', async () => {
+    const lock = await acquireLock({ store, key: randomUUID() })
+    let renewal: Promise<string> | undefined
+    let renewed = 'not yet'
+    await database.begin(async ({ within, run }) => {
+      await lock.guard({ within })
+      renewal = lock.renew().then(() => (renewed = 'renewed'))
+      await run('SELECT pg_sleep(0.5)')
+    })
+    await database.begin(({ within }) => lock.guard({ within }).then(() => expect(renewed).toBe('renewed')))
+    await renewal
     await lock.release()
   })
 

@@ -1,0 +1,125 @@
+import middy from '@middy/core'
+import { currentOperation, type Operation, tryAcquireLock, withIdempotency, withLock } from 'alonce'
+import { idempotent, locked } from 'alonce/middy'
+import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
+import { type Backend, backends } from '../../support/backends.ts'
+import { type Actor, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
+
+const base = ({ store, onEvent }: Actor) => ({ store, onEvent, operation: 'pay', key: () => 'p1', leaseMs: LEASE })
+const account = ({ store }: Actor) => ({ store, key: 'account' })
+const declined = (): Promise<never> => Promise.reject(new Error('declined'))
+
+type Body = (operation: Operation) => Promise<unknown>
+type Wrap = (actor: Actor, body: Body) => Promise<unknown>
+
+const wrapped: Wrap = (a, body) => withIdempotency(base(a), (operation) => withLock(account(a), () => body(operation)))
+const twice: Wrap = (a, body) => wrapped(a, (operation) => withLock({ store: a.store, key: 'till' }, () => body(operation)))
+const outerFails: Wrap = (a, body) =>
+  wrapped(a, (operation) => {
+    const { promise: begun, resolve } = Promise.withResolvers<void>()
+    const inner = withLock({ store: a.store, key: 'till' }, () => Promise.all([body(operation), resolve()]))
+    return Promise.all([inner, begun.then(declined)])
+  })
+const chained: Wrap = async (a, body) =>
+  middy()
+    .use(idempotent(base(a)))
+    .use(locked(account(a)))
+    .handler((_, context) => body(context.alonce.operation))({}, {} as never)
+
+describe.each(backends)('a lock within an operation, on $name', (backend) => {
+  test.each(Object.entries({ wrapped, twice, outerFails, chained }))(
+    'V1 is kept for a step that is under way when another fails: %s',
+    async (_, wrap) => {
+      const s = await stage(backend)
+      const [debit, b] = [work(), s.actor()]
+      const call = outcome(wrap(s.actor(), ({ checkpoint }) => Promise.all([checkpoint('debit', debit.run), declined()])))
+      await s.world.run(debit.begun)
+      await s.world.advance(500)
+      expect(await s.world.run(tryAcquireLock(account(b)))).toBeUndefined()
+      debit.finish('debited')
+      expect(await s.world.run(call)).toMatchObject({ error: { message: 'declined' } })
+      expect(await s.world.run(withLock({ ...account(b), waitMs: 0 }, () => 'free'))).toBe('free')
+    },
+  )
+
+  test('V1 lets no other step begin then, but those within a step', async () => {
+    const s = await stage(backend)
+    const [first, ran] = [work(), [] as string[]]
+    const step = (name: string) => currentOperation().checkpoint(name, () => ran.push(name))
+    const steps: Body = ({ checkpoint }) =>
+      checkpoint('first', () => first.run().then(() => step('within'))).then(() => step('next'))
+    const call = outcome(wrapped(s.actor(), (operation) => Promise.all([steps(operation), declined()])))
+    await s.world.run(first.begun)
+    await s.world.advance(500)
+    first.finish('done')
+    expect(await s.world.run(call)).toMatchObject({ error: { message: 'declined' } })
+    expect(ran).toEqual(['within'])
+  })
+
+  test('does not wait for the step that it is taken in, and takes no later step for its own', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const call = withIdempotency(base(a), async ({ checkpoint }) => {
+      const { promise: released, resolve } = Promise.withResolvers<void>()
+      let later: Promise<string> | undefined
+      const debited = await checkpoint('debit', () =>
+        withLock(account(a), () => {
+          later = released.then(() => checkpoint('mail', () => 'sent'))
+          return 'debited'
+        }),
+      )
+      resolve()
+      return [debited, await later]
+    })
+    expect(await s.world.run(call)).toEqual(['debited', 'sent'])
+  })
+})
+
+test.each([0, 1, 2, 3, 4, 5, 6, 7, 8].flatMap((ticks) => [[ticks, 'operation'] as const, [ticks, 'lock'] as const]))(
+  'V1 no step begins within a failed one, %i microtasks after the last has ended, unless the %s waits for it',
+  async (ticks, kind) => {
+    const s = await stage(backends[0] as Backend)
+    const [a, reserve] = [s.actor(), work()]
+    let isCharging = false
+    const payment: Body = async ({ checkpoint }) => {
+      await checkpoint('reserve', reserve.run)
+      for (let tick = 0; tick < ticks; tick++) await Promise.resolve()
+      await checkpoint('charge', async () => {
+        isCharging = true
+        await sleep(a.client.timer, 500)
+        isCharging = false
+      })
+    }
+    const order: Body = (operation) => operation.checkpoint('fulfil', () => Promise.all([payment(operation), declined()]))
+    const call = withIdempotency(base(a), (operation) =>
+      (kind === 'lock' ? withLock(account(a), () => order(operation)) : order(operation)).finally(() => {
+        if (kind === 'lock' && isCharging) throw new Error('released under a step')
+      }),
+    )
+    await s.world.run(reserve.begun)
+    await s.world.advance(100)
+    reserve.finish('reserved')
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { message: 'declined' } })
+    expect(isCharging).toBe(false)
+  },
+)
+
+test.each(Array.from({ length: 16 }, (_, ticks) => ticks))(
+  'V4 nor does a first step, %i microtasks after the failure',
+  async (ticks) => {
+    const s = await stage(backends[0] as Backend)
+    const a = s.actor()
+    let isCharging = false
+    const payment: Body = async ({ checkpoint }) => {
+      for (let tick = 0; tick < ticks; tick++) await Promise.resolve()
+      await checkpoint('charge', async () => {
+        isCharging = true
+        await sleep(a.client.timer, 500)
+        isCharging = false
+      })
+    }
+    await s.world.run(outcome(withIdempotency(base(a), (operation) => Promise.all([payment(operation), declined()]))))
+    expect(isCharging).toBe(false)
+  },
+)
