@@ -124,9 +124,10 @@ export async function withNodeRedis(url: string, timeoutMs: number): Promise<Con
     socket: { reconnectStrategy: false, connectTimeout: timeoutMs },
   })
   redis.on('error', () => undefined)
-  // Its own `socketTimeout` ends idle connections, and none that others write to.
+  // Its own `socketTimeout` ends idle connections, and none that others write to. The timer also keeps the process
+  // alive for the answer: the socket does not.
   const within = <T>(ms: number, work: Promise<T>): Promise<T> =>
-    work.finally(systemRuntime.timer.after(ms, () => redis.isOpen && redis.destroy(), 'background'))
+    work.finally(systemRuntime.timer.after(ms, () => redis.isOpen && redis.destroy()))
   let connecting: Promise<unknown> | undefined
   return {
     client: {

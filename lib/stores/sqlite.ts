@@ -1,4 +1,5 @@
-import { refuseUnknown } from '../check.ts'
+import { readFileSync, realpathSync } from 'node:fs'
+import { readable, refuseUnknown } from '../check.ts'
 import { AlonceError, configInvalid, type ErrorCode } from '../errors.ts'
 import { exactly } from '../records/time.ts'
 import { type Clock, systemClock } from '../runtime.ts'
@@ -30,6 +31,7 @@ export interface SqliteStoreOptions extends SqliteOptions, RowStoreOptions {}
 export interface SqliteDatabase {
   exec(sql: string): unknown
   prepare(sql: string): SqliteStatement
+  location?(): string | null
   close(): void
 }
 
@@ -187,6 +189,7 @@ const rowOf = ({ version, body, purgeAtMs }: Columns): Row => ({ version, body, 
 
 function opened({ path, database }: SqliteOptions): SqliteDatabase {
   if ((path === undefined) === (database === undefined)) throw configInvalid('path', 'or "database" must be given, and not both.')
+  refuseMounted(path ?? readable(() => database?.location?.()))
   if (database !== undefined) {
     if (typeof database?.prepare === 'function' && typeof database.exec === 'function') return database
     throw configInvalid('database', 'must be a DatabaseSync of node:sqlite.')
@@ -203,6 +206,21 @@ function opened({ path, database }: SqliteOptions): SqliteDatabase {
       `is ${path}: ${messageOf(error)}. Its folder must exist, and this process must be allowed to write there.`,
     )
   }
+}
+
+/** The log lies beside the file. Containers that share only the file would each have records of their own, and SQLite can't tell. */
+function refuseMounted(path: string | null | undefined): void {
+  const file = path && readable(() => realpathSync(path))
+  if (!file) return
+  const mounts = readable(() => readFileSync('/proc/self/mountinfo', 'utf8').split('\n')) ?? []
+  // The fifth field is the mount point, with spaces in octal: proc_pid_mountinfo(5).
+  const pointOf = (mount: string) =>
+    mount.split(' ')[4]?.replace(/\\(\d{3})/g, (_, code) => String.fromCharCode(Number.parseInt(code, 8)))
+  if (mounts.some((mount) => pointOf(mount) === file))
+    throw configInvalid(
+      'path',
+      `is ${path}, which is mounted alone. Mount its folder: SQLite keeps the last writes beside the file.`,
+    )
 }
 
 function rollBack(database: SqliteDatabase): void {

@@ -41,7 +41,7 @@ export function verdict(observed: Observed): string | undefined {
     for (const resent of sequence) states = states.flatMap((state) => apply(state.record, resent, observed))
     for (const state of states) {
       const replied = reply === undefined || (state.reply && sameReply(state.reply, reply))
-      if (replied && sameRecord(state.record, after)) return undefined
+      if (replied && sameRecord(withVersionOfStore(state.record, observed), after)) return undefined
     }
     reached.push(...states.map((state) => ({ record: plain(state.record), reply: plain(state.reply) })))
   }
@@ -56,6 +56,12 @@ interface State {
 
 function apply(record: AlonceRecord | undefined, resent: boolean, observed: Observed): readonly State[] {
   return moments(record, resent, observed).map((moment) => transition(record, observed.command, moment))
+}
+
+/** A store on rows raises the version of what it writes to its time. */
+function withVersionOfStore(record: AlonceRecord | undefined, { before, after, startMs, endMs }: Observed): typeof record {
+  const isTime = after !== undefined && after.version >= startMs && after.version <= endMs + SLACK_MS
+  return isTime && record && record !== before && record.version < after.version ? { ...record, version: after.version } : record
 }
 
 /** The extremes of what a store may have thought the time was, and what the record that it wrote says it thought. */

@@ -28,6 +28,12 @@ function failing(name: string, error: unknown): Rows {
   return { name, load: fail, swap: fail }
 }
 const down = (name: string): Rows => failing(name, unanswered(name, new Error('connect ECONNREFUSED'), false))
+const unlisted = (rows: Rows): Rows => ({
+  name: rows.name,
+  load: (key) => rows.load(key),
+  swap: (...swap) => rows.swap(...swap),
+  list: () => Promise.reject(unanswered(rows.name, new Error('timeout'), false)),
+})
 
 afterEach(() => vi.restoreAllMocks())
 
@@ -156,6 +162,7 @@ describe('the port', () => {
       [a, b, c],
       [down('a'), b, c],
       [c, a, b],
+      [unlisted(b), a, c],
     ]) {
       const keys: string[] = []
       for (let from: string | undefined, isOver = false; !isOver; isOver = from === undefined) {
@@ -165,6 +172,11 @@ describe('the port', () => {
       }
       expect(keys.sort()).toEqual(['lock/1', 'lock/2'])
     }
+    const halfBlind = quorumRows([unlisted(a), unlisted(b), c])
+    const first = await halfBlind.list?.({ prefix: '', from: undefined, most: 9 })
+    await expect(halfBlind.list?.({ prefix: '', from: first?.next, most: 9 })).rejects.toMatchObject({
+      code: 'STORE_UNAVAILABLE',
+    })
   })
 
   test('wrong members and options are refused at once', () => {

@@ -204,3 +204,17 @@ test('a row is in ASCII, which a database of any encoding takes', async () => {
   expect(rows.peek(key)?.body).toMatch(/^[ -~]+$/)
   expect(await world.run(store.read(key))).toMatchObject({ holder: { label: 'é€😀' } })
 })
+
+test('V4 what a process remembers of writes that a failover has lost overwrites nothing that came after', async () => {
+  const { world, rows, store } = await setUp()
+  const options = { store, operation: 'charge', key: 'p1' }
+  const fail = () => world.run(withIdempotency(options, () => Promise.reject(new Error('declined'))).catch(() => undefined))
+  await fail()
+  const failOver = rows.backup()
+  await world.advance(10)
+  await fail()
+  failOver()
+  await world.advance(10)
+  await world.run(withIdempotency({ ...options, store: rowStore(rows, { runtime: world.client() }) }, () => 'charged'))
+  expect(await world.run(withIdempotency(options, () => 'charged again'))).toBe('charged')
+})

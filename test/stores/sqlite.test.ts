@@ -1,4 +1,5 @@
-import { mkdtempSync, rmSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
@@ -141,3 +142,26 @@ test('a wrong option is told at construction', () => {
   expect(optionOf({ path: join(folder, 'a.db'), pth: 1 })).toMatch(/^pth: /)
   expect(optionOf({ path: join(folder, 'a.db'), requestTimeoutMs: 1 })).toMatch(/^requestTimeoutMs: /)
 })
+
+const mounting = (script: string, ...args: string[]) =>
+  spawnSync('unshare', ['--map-root-user', '--mount', 'sh', '-c', script, ...args], { encoding: 'utf8' })
+
+// Needs Linux, and the right to make a mount namespace.
+test.skipIf(mounting('true').status !== 0)(
+  'V1 a file that is mounted without its folder is refused: its log is not shared',
+  () => {
+    const [host, container] = ['host', 'a container'].map((name) => mkdtempSync(join(folder, name))) as [string, string]
+    for (const where of [host, container]) writeFileSync(join(where, 'alonce.db'), '')
+    const open = `const { sqliteStore } = await import('${import.meta.dirname}/../../lib/stores/sqlite.ts'); sqliteStore({ path: process.argv[1] })`
+    const opened = (mounted: string) =>
+      mounting(
+        `mount --bind "$1${mounted}" "$2${mounted}" && "$0" -e "$3" "$2/alonce.db"`,
+        process.execPath,
+        host,
+        container,
+        open,
+      )
+    expect(opened('/alonce.db').stderr).toContain('Mount its folder')
+    expect(opened('').status).toBe(0)
+  },
+)

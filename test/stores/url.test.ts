@@ -179,3 +179,11 @@ test.each([
   // @ts-expect-error: the types know it, too
   await expect(openStore('memory:', { leaseMs: 1 })).rejects.toMatchObject({ option: 'leaseMs' })
 })
+
+test.skipIf(serverMissing('redis'))('a process with the package redis lives until its answer is there', async () => {
+  const script = `const { withNodeRedis } = await import('${import.meta.dirname}/../../lib/stores/clients.ts')
+    const { client } = await withNodeRedis(process.argv[1], 30_000)
+    console.log(await client.sendCommand(['BLPOP', 'nothing', '0.2']))`
+  const { stdout } = await promisify(execFile)(process.execPath, ['-e', script, serverUrl('redis')])
+  expect(stdout).toMatch(/null/)
+})

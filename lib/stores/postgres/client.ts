@@ -153,7 +153,11 @@ function askAny(client: PostgresClient, option: string): Ask {
     return async (text, values) => (await client.unsafe(text, values)) as readonly Answer[]
   }
   if (typeof client?.query === 'function') return async (text, values) => rowsIn(await client.query(text, values))
-  throw configInvalid(option, 'must be a Pool or Client of "pg", the sql of "postgres", or a PGlite.')
+  const known =
+    option === 'within'
+      ? 'a transaction of "pg", "postgres" or PGlite'
+      : 'a Pool or Client of "pg", the sql of "postgres", a PGlite'
+  throw configInvalid(option, `must be ${known}, or an object whose query(text, values) resolves to the rows.`)
 }
 
 function rowsIn(answer: Awaited<ReturnType<QueryClient['query']>>): readonly Answer[] {

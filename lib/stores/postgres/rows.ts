@@ -94,19 +94,27 @@ class PostgresRows implements Rows {
     if (isLarge(answer)) return { ...(await this.#fetch(key)), applied: false }
     const there = seen(answer, next)
     if (there.row === next) {
-      if (this.#hidesTransactions) await this.#refuseUncommitted(writerOf(answer), key, next)
-      return { now: there.now, row: next, applied: true }
+      const overtaken = this.#hidesTransactions && (await this.#unlessKept(writerOf(answer), key, next))
+      return overtaken || { now: there.now, row: next, applied: true }
     }
     // The answer shows the table as it was when the statement began, and a batch's has no large rows. Another look shows the rest.
     return { ...(there.row && there.row.version !== version ? there : await this.load(key)), applied: false }
   }
 
-  /** Our write may have been the first of an open transaction. By now that may have ended, or another begun: so we ask by its number. */
-  async #refuseUncommitted(writer: string, key: string, { version, body }: Row): Promise<void> {
-    const [ending] = await this.#all(this.#sql.kept, [writer, key, version, hash('sha256', body)]).catch((error) => {
+  /**
+   * Our write may have been the first of an open transaction. By now that may have ended, or another begun: so we ask by its number.
+   * A newer row says nothing of ours: it may have been written over it, or after its rollback.
+   */
+  async #unlessKept(writer: string, key: string, { version, body }: Row): Promise<Swapped | undefined> {
+    const unknown = (error: unknown): never => {
       throw unanswered(this.name, error, true)
-    })
-    if (ending?.['whole'] !== 'committed' || ending['undone'] === 'true') throw inTransaction()
+    }
+    const [ending] = await this.#all(this.#sql.kept, [writer, key, version, hash('sha256', body)]).catch(unknown)
+    if (ending?.['whole'] !== 'committed') throw inTransaction()
+    if (ending['there'] === 'true') return undefined
+    const there = await this.load(key).catch(unknown)
+    if (!there.row || there.row.version <= version) throw inTransaction()
+    return { ...there, applied: 'unknown' }
   }
 
   /** No answers: nothing was written, and each is to be sent alone. */

@@ -113,9 +113,9 @@ export function statements(name: string): Statements {
     same: 'SELECT 1 AS same WHERE pg_current_xact_id()::text = $1::text',
     spoil: 'SELECT $1::text::int',
     // A savepoint may have been rolled back in a transaction that was committed. Not by xmin: a partitioned table does not return it.
-    kept: `SELECT pg_xact_status($1::text::xid8) AS whole, ${tag(5)}, (NOT EXISTS (
-        SELECT FROM ${table} WHERE key = $2 AND (version > $3::bigint OR encode(sha256(convert_to(body, 'UTF8')), 'hex') = $4)
-      ))::text AS undone`,
+    kept: `SELECT pg_xact_status($1::text::xid8) AS whole, ${tag(5)}, (EXISTS (
+        SELECT FROM ${table} WHERE key = $2 AND version = $3::bigint AND encode(sha256(convert_to(body, 'UTF8')), 'hex') = $4
+      ))::text AS there`,
     // The writer first: if it was the transaction that was rolled back, then both were.
     ending: `SELECT ${NOW_MS}::text AS seen, pg_xact_status($1::text::xid8) AS writer, pg_xact_status($2::text::xid8) AS whole, ${tag(3)}`,
   }

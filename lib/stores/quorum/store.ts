@@ -11,6 +11,7 @@ import {
   type Rows,
   type Seen,
   type Swapped,
+  unanswered,
   type Watcher,
 } from '../rows/rows.ts'
 import { type Observation, readClock, ServerClock } from '../server-clock.ts'
@@ -103,6 +104,11 @@ const HEAD_BYTES = 128
 /** A member that is away has nothing to tell. */
 const nobody = (): undefined => undefined
 
+async function isInOneOf(members: readonly Rows[], key: string): Promise<boolean> {
+  const found = await Promise.all(members.map((member) => member.load(key).catch(nobody)))
+  return found.some((seen) => seen?.row !== undefined)
+}
+
 /** It learns the time whenever a majority has answered. */
 class MajorityClock extends ServerClock {
   readonly watchers: Watcher[] = []
@@ -166,26 +172,25 @@ export class QuorumRows implements Rows {
 
   /**
    * Member by member. A majority of them has each key, so all turn up while no more than a minority is away. A key is told of once: where it
-   * turns up first.
+   * turns up first, or again if that member's list broke off.
    */
   async list({ prefix, from = '0:', most }: ListRows): Promise<ListedRows> {
-    const { members } = this.#quorum
-    const at = Number.parseInt(from, 10)
+    const { members, majority } = this.#quorum
+    // The member whose turn it is, those before it that have failed, and its own cursor: `2,0:…`.
+    const [at = 0, ...failed] = from.slice(0, from.indexOf(':')).split(',').map(Number)
     const page = await members[at]?.list?.({ prefix, from: from.slice(from.indexOf(':') + 1) || undefined, most }).catch(nobody)
-    const keys = await Promise.all((page?.rows ?? []).map(async ({ key }) => ((await this.#isInOneOf(key, at)) ? [] : [key])))
+    const listed = members.slice(0, at).filter((_, index) => !failed.includes(index))
+    if (!page && failed.push(at) > members.length - majority)
+      throw unanswered(this.name, new Error('No majority lists its rows'), false)
+    const keys = await Promise.all((page?.rows ?? []).map(async ({ key }) => ((await isInOneOf(listed, key)) ? [] : [key])))
     const seen = await Promise.all(keys.flat().map(async (key) => ({ key, ...(await this.load(key)) })))
+    const turn = page?.next === undefined ? at + 1 : at
     return {
       rows: seen.flatMap(({ key, row }) => (row ? [{ key, ...row }] : [])),
       scanned: page?.scanned ?? 0,
-      next: page?.next !== undefined ? `${at}:${page.next}` : at + 1 < members.length ? `${at + 1}:` : undefined,
+      next: turn < members.length ? `${[turn, ...failed]}:${page?.next ?? ''}` : undefined,
       now: (seen[0] ?? page ?? (await this.load(''))).now,
     }
-  }
-
-  /** Whether one of the first members has it. */
-  async #isInOneOf(key: string, first: number): Promise<boolean> {
-    const found = await Promise.all(this.#quorum.members.slice(0, first).map((member) => member.load(key).catch(nobody)))
-    return found.some((seen) => seen?.row !== undefined)
   }
 
   #remember<A extends Seen>(key: string, proposer: Proposer, answer: A): A {

@@ -1,7 +1,7 @@
 import { isAlonceError } from '../../errors.ts'
-import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
+import type { Command, CommandType, Reply, ReplyTo, SendOptions, Transitioned } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
-import type { ClockReading, Interval } from '../../records/time.ts'
+import type { ClockReading, Interval, Moment } from '../../records/time.ts'
 import { transition } from '../../records/transition.ts'
 import { backOffMs, type Runtime } from '../../runtime.ts'
 import { type CallOptions, callSettings } from '../call-options.ts'
@@ -51,6 +51,17 @@ interface Known {
 function afterFailure(known: Known | undefined, { type }: Command, error: unknown): Known | undefined {
   const mustLook = OPENING.has(type) && isAlonceError(error) && error.maybeApplied === false
   return known && !mustLook ? { ...known, isFresh: false } : undefined
+}
+
+/**
+ * The rules, with the time as the version. A failover may lose the last writes: counted one by one, their versions would come again
+ * for other records, and a process that remembers one would write over those.
+ */
+function decide(before: AlonceRecord | undefined, command: Command, moment: Moment): Transitioned {
+  const decided = transition(before, command, moment)
+  const { record, reply } = decided
+  const version = Math.floor(moment.latest)
+  return record && record !== before && record.version < version ? { record: { ...record, version }, reply } : decided
 }
 
 class RowStore implements Store {
@@ -116,7 +127,7 @@ class RowStore implements Store {
     for (let failures = 0, refusals = 0; ; ) {
       try {
         known ??= { record: await this.#look(command, call), isFresh: true }
-        const { record, reply } = transition(known.record, command, call.moment())
+        const { record, reply } = decide(known.record, command, call.moment())
         if (record && record !== known.record) {
           const answer = await call.swap(key, known.record?.version, rowOf(record))
           if (answer.applied === true) {

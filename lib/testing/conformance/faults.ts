@@ -106,12 +106,16 @@ const lossCases: readonly Case[] = acts.flatMap((act) =>
       run: async (t) => {
         const command = await act.prepare(t)
         const before = await t.read(command.key)
+        const sentAtMs = t.a.store.now().earliest - 1
         t.a.wire.inject(fault, act.type)
         const reply = await t.send<Command>(command)
         assert.equal(reply.outcome, act.success)
         const after = await t.read(command.key)
-        // A new record's version starts from the store's seed; each write after it raises it by one.
-        if (before && !act.risesAgain) assert.equal(after?.version, before.version + 1, 'written once')
+        // Each write raises the version by one, or to the store's time.
+        if (before && after && !act.risesAgain) {
+          assert(after.version === before.version + 1 || after.version > Math.max(before.version, sentAtMs), 'written once')
+          assert(after.fence <= before.fence + 1, 'granted once')
+        }
         if ('expiresAtMs' in reply) assert.equal(expiryOf(after, command.owner), reply.expiresAtMs)
         if ('fence' in reply) assert.equal(reply.fence, after?.fence)
       },

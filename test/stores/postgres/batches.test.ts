@@ -120,7 +120,7 @@ test('a client that chooses the database by its caller gets each write from that
   const sent: string[] = []
   const query = async (_text: string, [key, ...rest]: unknown[]) => {
     if (key !== '') sent.push(`${key} by ${tenant.getStore()}`)
-    return [{ seen: '1 written', whole: 'committed', tag: rest.at(-1) }]
+    return [{ seen: '1 written', whole: 'committed', there: 'true', tag: rest.at(-1) }]
   }
   const rows = postgresRows({ client: { query } })
   await Promise.all([...'ab'].flatMap((name) => tenant.run(name, () => insert(rows, name))))

@@ -230,6 +230,16 @@ else
       expect(await written.catch((error) => error).finally(() => connection.release(true))).toMatchObject(expected)
     })
 
+    test('V1 a higher version of another’s does not show that a wrapper’s write was committed', async () => {
+      const { name } = await open()
+      const connection = await pool.connect()
+      const others = ['BEGIN; SAVEPOINT s', `ROLLBACK TO s; INSERT INTO ${name} VALUES ('k', 2, 'other'); COMMIT`]
+      const query = (text: string, values: unknown[]) =>
+        connection.query(others.shift() ?? '').then(() => connection.query(text, values))
+      const written = postgresRows({ client: { query }, table: name }).swap('k', undefined, { ...row(1), untilMs: EVER })
+      expect(await written.finally(() => connection.release(true))).toMatchObject({ applied: 'unknown', row: { body: 'other' } })
+    })
+
     test('V1 postgres 3, whose pool hands out connections with an open transaction, is refused', () => {
       expect(() => postgresRows({ client: postgres3(serverUrl('postgres')) })).toThrow(/Update it to 4/)
     })
