@@ -11,6 +11,8 @@ import { RecordMachine } from './state/machine.ts'
 export interface Restored {
   readonly clusterId: string
   readonly records: number
+  /** By how much its time is ahead of the backup's. Operations are kept longer by as much. */
+  readonly leapMs: number
   /** For how long after its start the server grants nothing. */
   readonly quietMs: number
 }
@@ -28,6 +30,7 @@ export async function restoreBackup(path: string, settings: ServerSettings): Pro
   const wallMs = systemClock.wall()
   // Not before the lost cluster's last time: its holders measure their leases by whatever time they are told.
   const startMs = Math.max(timeMs, wallMs)
+  const leapMs = startMs - machine.timeMs
   machine.recover({ timeMs: startMs, wallMs })
   const founding = { timeMs: startMs, index: (index + LEAP) as LogIndex, pieces: machine.snapshot(), restoredFrom }
   const { node, close } = await openFolder(settings, {
@@ -36,5 +39,5 @@ export async function restoreBackup(path: string, settings: ServerSettings): Pro
     founding,
   })
   await close()
-  return { clusterId: node.group.clusterId, records: machine.size, quietMs: machine.grantsFromMs - startMs }
+  return { clusterId: node.group.clusterId, records: machine.size, leapMs, quietMs: machine.grantsFromMs - startMs }
 }

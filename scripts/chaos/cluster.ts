@@ -61,13 +61,18 @@ export class Cluster {
   }
 
   /** Runs the command `alonce`, and says whether it has succeeded. */
-  alonce(...args: readonly string[]): Promise<boolean> {
+  /** What the command has printed; `undefined`: it has failed. */
+  output(...args: readonly string[]): Promise<string | undefined> {
     return new Promise((resolve) =>
       execFile(process.execPath, [this.#program, ...args], { env: this.#env, timeout: PATIENCE_MS }, (error, out, err) => {
         this.#run.log(`alonce ${args.join(' ')}: ${out}${err}`.trim())
-        resolve(error === null)
+        resolve(error === null ? out : undefined)
       }),
     )
+  }
+
+  async alonce(...args: readonly string[]): Promise<boolean> {
+    return (await this.output(...args)) !== undefined
   }
 
   /** Waits until every member votes and has applied `index`. Returns the leader. */

@@ -1,7 +1,9 @@
 import { isDeepStrictEqual } from 'node:util'
+import { crc32 } from 'node:zlib'
 import type { Command, Reply } from '../../lib/records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../lib/records/record.ts'
-import { decodeReply, decodeRequest } from '../../lib/stores/raft/codec.ts'
+import { keptLonger } from '../../lib/server/state/recovery.ts'
+import { decodeRecord, decodeReply, decodeRequest, encodeRecord } from '../../lib/stores/raft/codec.ts'
 import { verify } from '../../test/simulation/violation.ts'
 import type { Applied, AppliedEntry } from './inside/witness.ts'
 import type { Journal } from './journal.ts'
@@ -75,6 +77,16 @@ export class History {
       this.#lostFence = this.#highestFence
       this.#journal.expectNewCluster()
       this.restores++
+    }
+  }
+
+  /** A restore keeps operations longer by the time that it skips. */
+  leap(ms: number): void {
+    for (const [key, known] of this.#known) {
+      if (known.record?.kind !== 'once') continue
+      const bytes = encodeRecord(keptLonger(known.record, ms))
+      const model = known.model.result ? { ...known.model, endsAtMs: Number(known.model.endsAtMs) + ms } : known.model
+      this.#set(key, { ...known, model, record: decodeRecord(bytes), checksum: crc32(Buffer.from(bytes).toString('base64')) })
     }
   }
 

@@ -54,10 +54,9 @@ export const restore: Fault = async ({ run, cluster, crowd, history, victim, oth
   await cluster.killAll()
   goBackTo((await checkBackup(file)).index)
   for (const { volume } of cluster.members) volume.wipe()
-  verify(
-    await cluster.alonce('restore', file, '--data', victim.volume.data, '--name', victim.name),
-    () => 'The restore has failed',
-  )
+  const restored = await cluster.output('restore', file, '--data', victim.volume.data, '--name', victim.name, '--json')
+  verify(restored !== undefined, () => 'The restore has failed')
+  history.leap(JSON.parse(String(restored)).leapMs)
   victim.flags = []
   for (const other of others) other.flags = ['--join', victim.address]
   for (const member of cluster.members) member.start()

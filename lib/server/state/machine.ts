@@ -1,12 +1,12 @@
 import { readable } from '../../check.ts'
 import type { ApplyMoment, StateMachine } from '../../raft/node/ports.ts'
-import type { RecordKey } from '../../records/record.ts'
+import type { OnceRecord, RecordKey } from '../../records/record.ts'
 import { type Random, systemRuntime } from '../../runtime.ts'
-import { decodeRequest, encodeReply } from '../../stores/raft/codec.ts'
+import { decodeRecord, decodeRequest, encodeRecord, encodeReply } from '../../stores/raft/codec.ts'
 import { decide } from './decision.ts'
 import { HASHES, type Hash, keyedHash } from './keyed-hash.ts'
 import { markTime, markWrite } from './marks.ts'
-import { type Recovery, recovered } from './recovery.ts'
+import { keptLonger, type Recovery, recovered } from './recovery.ts'
 import { ReplayBudget } from './replays.ts'
 import { emptyState, piecesOf, type State, stateOf } from './snapshot.ts'
 import type { Page } from './table.ts'
@@ -120,6 +120,15 @@ export class RecordMachine implements StateMachine {
 
   /** Makes a restored backup fit to found a new cluster. Not for a machine that a node runs. */
   recover(recovery: Recovery): void {
-    this.#state = { table: this.#state.table, marks: recovered(this.#state.marks, recovery) }
+    const { table, marks } = this.#state
+    this.#state = { table, marks: recovered(marks, recovery) }
+    for (let next: number | undefined = 0; next !== undefined; ) {
+      const page = table.list('once/', next, marks.timeMs)
+      for (const [key, bytes] of page.records) {
+        const record = keptLonger(decodeRecord(bytes) as OnceRecord, recovery.timeMs - marks.timeMs)
+        table.set(table.find(key), encodeRecord(record), record.purgeAtMs)
+      }
+      next = page.next
+    }
   }
 }

@@ -1,6 +1,7 @@
 import { invariant } from '../../errors.ts'
 import type { Command, Reply, Transitioned } from '../../records/command.ts'
-import type { AlonceRecord, Fence } from '../../records/record.ts'
+import { crashedIn } from '../../records/operation-rules.ts'
+import type { AlonceRecord, Fence, OnceRecord } from '../../records/record.ts'
 import type { Moment } from '../../records/time.ts'
 import { transition } from '../../records/transition.ts'
 import type { Refused } from '../../stores/raft/codec.ts'
@@ -32,6 +33,16 @@ export function recovered(marks: Marks, { timeMs, wallMs }: Recovery): Marks {
   const grantsFromMs = timeMs + Math.ceil(Math.max(MIN_WAIT_MS, marks.longestTodayMs, marks.longestYesterdayMs))
   return { ...marks, timeMs, dayBeganMs: timeMs, recoveries, floor, highest: floor, grantsFromMs, leasesEndMs: grantsFromMs }
 }
+
+/**
+ * The new cluster begins at the wall clock's time, and the old one's had fallen behind it by every pause of its life. That leap must not
+ * count against what an operation keeps.
+ */
+export const keptLonger = (record: OnceRecord, leapMs: number): OnceRecord => ({
+  ...record,
+  retainUntilMs: record.retainUntilMs && record.retainUntilMs + leapMs,
+  purgeAtMs: record.purgeAtMs && record.purgeAtMs + leapMs,
+})
 
 type Circumstances = Moment & Pick<Marks, 'floor' | 'grantsFromMs'>
 
@@ -68,5 +79,5 @@ function leasedFence(command: Command, reply: Reply, record: AlonceRecord): Fenc
 function raised(record: AlonceRecord, floor: number): AlonceRecord {
   const head = { fence: floor as Fence, version: Math.max(record.version, floor) }
   if (record.kind === 'lock') return { ...record, ...head }
-  return { ...record, ...head, crashed: record.crashed ?? { fence: record.fence, attempt: record.attempt } }
+  return { ...record, ...head, crashed: crashedIn(record) }
 }

@@ -91,3 +91,19 @@ test('the wait is the longest lease of the last day or two, held or not', async 
     original.pass(DAY_MS)
   }
 })
+
+test('I46 results and checkpoints outlive a restore, however far the cluster’s time has fallen behind the wall clock', async () => {
+  const original = new Driver()
+  original.grant(begin('a'))
+  original.send(complete('a'))
+  original.grant(begin('a', { key: 'once/failed' }))
+  original.send({ type: 'once.checkpoint', key: 'once/failed' as typeof ONCE, owner: 'a', name: 'charge', value: 'ch_1' })
+  const wallMs = original.timeMs + 30 * DAY_MS
+  original.machine.recover({ timeMs: wallMs, wallMs })
+  const driver = await original.copy()
+  driver.timeMs = wallMs + 60_000
+  expect(driver.send(begin('b'))).toMatchObject({ outcome: 'completed' })
+  expect(driver.send(begin('b', { key: 'once/failed' }))).toMatchObject({ checkpoints: { charge: 'ch_1' } })
+  driver.pass(DAY_MS)
+  expect(driver.send(begin('b'))).toMatchObject({ outcome: 'started' })
+})
