@@ -27,7 +27,8 @@ const LEFT_RUNNING_POLL_MS = 250
  */
 export class Child {
   readonly #options: ChildOptions
-  readonly #process: ChildProcess
+  /** `undefined`: the system has refused it at once. */
+  readonly #process: ChildProcess | undefined
   readonly #guard: ChildProcess | undefined
   readonly #ended: Promise<number>
   #stopping: Promise<void> | undefined
@@ -36,15 +37,17 @@ export class Child {
     this.#options = options
     const { command, args, env } = options
     // The guard must run before the command does.
-    this.#guard = WINDOWS ? undefined : startGuard(options.lastGraceMs)
-    this.#process = spawn(command, args, { stdio: 'inherit', env, detached: !WINDOWS, windowsHide: true })
-    if (this.#process.pid === undefined) this.#guard?.stdin?.end()
-    else this.#guard?.stdin?.write(`${this.#process.pid}\n`)
+    this.#guard = WINDOWS ? undefined : startGuard(options)
+    const child = readable(() => spawn(command, args, { stdio: 'inherit', env, detached: !WINDOWS, windowsHide: true }))
+    this.#process = child
+    if (child?.pid === undefined) this.#guard?.stdin?.end()
+    else this.#guard?.stdin?.write(`${child.pid}\n`)
     this.#ended = new Promise((resolve) => {
-      this.#process.once('error', (error: NodeJS.ErrnoException) => {
-        if (this.#process.pid === undefined) resolve(error.code === 'ENOENT' ? STATUS.notFound : STATUS.notExecutable)
+      if (!child) return resolve(STATUS.notExecutable)
+      child.once('error', (error: NodeJS.ErrnoException) => {
+        if (child.pid === undefined) resolve(error.code === 'ENOENT' ? STATUS.notFound : STATUS.notExecutable)
       })
-      this.#process.once('exit', (code, signal) => resolve(code ?? STATUS.signalled + (signal ? constants.signals[signal] : 0)))
+      child.once('exit', (code, signal) => resolve(code ?? STATUS.signalled + (signal ? constants.signals[signal] : 0)))
     })
   }
 
@@ -81,14 +84,14 @@ export class Child {
   }
 
   #isAlive(): boolean {
-    const members = membersOf(this.#process.pid)
+    const members = membersOf(this.#process?.pid)
     // In a container without an init, nobody reaps orphans, and their group takes signals for ever.
     return members.length > 0 ? members.some(({ isAlive }) => isAlive) : this.#send(0)
   }
 
   /** Signals each group of the session: timeout(1) and `set -m` make their own. @returns `false` if no process is left */
   #send(signal: NodeJS.Signals | 0): boolean {
-    const { pid } = this.#process
+    const pid = this.#process?.pid
     if (pid === undefined) return false
     const groups = new Set([pid, ...membersOf(pid).map(({ group }) => group)])
     return [...groups].map((group) => readable(() => process.kill(WINDOWS ? group : -group, signal))).includes(true)
@@ -128,10 +131,11 @@ while read line; do [ "$line" = late ] || exit; grace=0; done
 send TERM; sleep "$grace"; send KILL`
 
 /** Starts a shell that stops the command if this process is killed. A process can't catch its own SIGKILL. */
-function startGuard(graceMs: number): ChildProcess {
+function startGuard({ lastGraceMs, env }: ChildOptions): ChildProcess {
   // Without our name, so that `pkill -f alonce` leaves it.
-  const args = ['-c', GUARD, 'guard', String(Math.floor(graceMs / 1000))]
-  const guard = spawn('/bin/sh', args, { stdio: ['pipe', 'ignore', 'ignore'], detached: true })
+  const args = ['-c', GUARD, 'guard', String(Math.floor(lastGraceMs / 1000))]
+  // Without our environment: with TMOUT, bash would end its `read` and take that for our death.
+  const guard = spawn('/bin/sh', args, { env: { PATH: env['PATH'] }, stdio: ['pipe', 'ignore', 'ignore'], detached: true })
   // Without a shell there is no guard. The fence still protects what the command writes.
   guard.once('error', () => undefined)
   guard.stdin?.once('error', () => undefined)

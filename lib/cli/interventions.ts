@@ -60,7 +60,7 @@ const forgetting = ({ running, completed, yes }: ForgetOptions): Intervention =>
   consequence: NEW_KEYS,
   obstacle: (view) => {
     if (view.kind !== 'once' || view.owner === undefined)
-      return 'There is nothing to forget: the operation is not running and has no result.'
+      return 'There is nothing to forget: the operation is not running and has no result. Checkpoints that it has left stay.'
     if (view.state === 'completed' && yes && !completed)
       return 'The operation is completed, perhaps since you looked. If it may run once more, add --completed.'
     if (view.state !== 'running' || running) return undefined
@@ -109,7 +109,9 @@ export const retryOperation = (session: Session, key: RecordKey, options: AuditO
 
 export async function settleOperation(session: Session, key: RecordKey, options: SettleOptions): Promise<number> {
   const { store } = await session.open()
-  const result = await storedValue(parseResult(options.result), jsonCodec, store.capabilities.maxResultBytes)
+  // As it was typed: JavaScript would round a long number, which clients in other languages keep.
+  const asTyped = { ...jsonCodec, encode: () => Buffer.from(options.result) }
+  const result = await storedValue(parseResult(options.result), asTyped, store.capabilities.maxResultBytes)
   return intervene(session, settlingWith(result, options.retain), { key: operationOnly(key), options })
 }
 

@@ -19,8 +19,9 @@ const DAY = 86_400 * SECOND
 /** Runs a command line. Never throws. @returns the exit status */
 export async function alonce(args: readonly string[], host: CliHost): Promise<number> {
   let status: number = STATUS.done
+  const own = args.slice(0, args.includes('--') ? args.indexOf('--') : undefined)
   // What can't be parsed has to be reported too.
-  const json = args.slice(0, args.includes('--') ? args.indexOf('--') : undefined).includes('--json')
+  const json = own.includes('--json')
   const program = programOf(host, json, (command) => async (...given) => {
     // The last argument is commander's own command, with all arguments and options.
     const parsed = given.at(-1) as Command
@@ -28,11 +29,21 @@ export async function alonce(args: readonly string[], host: CliHost): Promise<nu
     status = await command(session, parsed)
   })
   try {
+    refuseBareCommand(program, own)
     await program.parseAsync(args, { from: 'user' })
     return status
   } catch (error) {
     return failure(error, host, json)
   }
+}
+
+/** Before commander sees them: it would take the command's options for ours, and end with 0 for `psql -h`. */
+function refuseBareCommand(program: Command, args: readonly string[]): void {
+  const options = [...program.options, ...(program.commands.find((command) => command.name() === 'run')?.options ?? [])]
+  const isValue = (at: number): boolean => options.some(({ long, required }) => required && long === args[at - 1])
+  const [name, , command] = args.filter((word, at) => !word.startsWith('-') && !isValue(at))
+  if (name === 'run' && command !== undefined)
+    throw new UsageError('Put -- before the command: alonce run <lock> -- <command...>')
 }
 
 function programOf({ out, err, versions }: CliHost, json: boolean, action: ActionOf): Command {

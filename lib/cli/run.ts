@@ -102,8 +102,8 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   const env = { ...session.host.env, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(lock.fence) }
   // Until the lock is released, a signal must not end this process: it goes to the command.
   const removeListeners = session.host.onSignals(STOP_SIGNALS, (signal) => child.stop(signal))
-  // Ctrl-Z would stop the renewals, and not the command.
-  const allowSuspending = session.host.onSignals(['SIGTSTP'], () => session.note('A job under a lock can’t be suspended.'))
+  // Ctrl-Z would stop the renewals, and not the command. So might a word about it, on a full pipe.
+  const allowSuspending = session.host.onSignals(['SIGTSTP', 'SIGTTIN'], () => undefined)
   // Two thirds of a lease are left when a renewal is due: one is for its retries, one for the command to stop.
   const lastGraceMs = Math.min(options.grace, (options.lease - CLOCK_SLACK_MS) / 3)
   const child = new Child({ command, args, env, graceMs: options.grace, lastGraceMs, runtime: store.runtime })

@@ -177,9 +177,13 @@ test.skipIf(dynamodbMissing)('V2 alonce fences raise: a restored table grants no
   // As of the backup. Since then, fences up to now may have been granted.
   await cli.write('lock/job', lockRecord())
   await cli.write(keyOfRefund, completedFor(HOUR))
+  const key = onceKey('charge', { key: 'p1' })
+  await cli.write(key, { ...completedFor(HOUR), status: 'in-progress', result: undefined, hold: true, expiresAtMs: 1 })
   const lastGranted = Date.now()
   expect((await cli.run('fences', 'raise')).err).toContain('Add --yes')
-  expect(await cli.json<object>('fences', 'raise', '--yes')).toMatchObject({ records: 2 })
+  expect(await cli.json<object>('fences', 'raise', '--yes')).toMatchObject({ records: 3 })
+  const onCrash = { reconcile: ({ fence }: { readonly fence: number }) => ({ result: fence }) }
+  expect(await withIdempotency({ store: cli.store, operation: 'charge', key: 'p1', onCrash }, () => 0)).toBe(FENCE)
   const lock = await acquireLock({ store: cli.store, key: 'job' })
   expect(lock.fence).toBeGreaterThan(lastGranted)
   await lock.release()

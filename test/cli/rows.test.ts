@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { rowsBackend } from '../../lib/cli/rows/backend.ts'
 import { acquireLock, makeIdempotent } from '../../lib/index.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
@@ -66,4 +66,16 @@ test('fences that were raised are above those that a backup has lost, and locks 
   expect(fence).toBe(raised[0]?.fence)
   expect(fence).toBeGreaterThan(later.fence)
   await expect(held.renew()).rejects.toMatchObject({ code: 'LEASE_LOST' })
+})
+
+test('fences raise pauses before it tries a locked row again', async () => {
+  const { rows, backend } = opened()
+  await acquireLock({ store: backend.store, key: 'nightly' })
+  const order: string[] = []
+  vi.spyOn(rows, 'swap').mockImplementationOnce(async (key) => {
+    setImmediate(() => order.push('other work'))
+    return { ...(await rows.load(key)), applied: false }
+  })
+  expect(await pagesOf(backend.raiseFences())).toMatchObject([{ raised: 1 }])
+  expect(order).toEqual(['other work'])
 })

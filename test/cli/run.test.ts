@@ -1,3 +1,5 @@
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
 import { describe, expect, test } from 'vitest'
 import { acquireLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
@@ -146,10 +148,30 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     await running.prints(/left/)
     expect((await cli.run('run', 'job', '--', 'true')).status).toBe(3)
     running.signal('SIGTSTP')
-    await running.prints(/can’t be suspended/)
+    running.signal('SIGTTIN')
+    expect((await cli.run('run', 'job', '--', 'true')).status).toBe(3)
     running.signal('SIGTERM')
-    expect((await running.ended()).status).toBe(7)
+    // A word about it could meet a full pipe, and stop the renewals.
+    expect(await running.ended()).toMatchObject({ status: 7, err: '' })
     expect((await stateOf(cli))?.holder).toBeUndefined()
+  })
+
+  // Needs /proc.
+  test.skipIf(process.platform !== 'linux')('its guard gets no TMOUT, after which bash would stop a healthy job', async () => {
+    const cli = await newCli()
+    cli.env['TMOUT'] = '900'
+    const { out } = await cli.run('run', 'job', '--', 'sh', '-c', 'cat /proc/$(pgrep -o -P $PPID)/environ')
+    expect(out).toContain('PATH=')
+    expect(out).not.toContain('TMOUT')
+  })
+
+  test('O8 it gives up on a server that takes the connection and says nothing', async () => {
+    const cli = await newCli()
+    await using silent = createServer((socket) => socket.resume().on('error', () => undefined)).listen(0, '127.0.0.1')
+    await once(silent, 'listening')
+    cli.env['AWS_ENDPOINT_URL_DYNAMODB'] = `http://127.0.0.1:${(silent.address() as AddressInfo).port}`
+    cli.env['AWS_MAX_ATTEMPTS'] = '1'
+    expect(await cli.run('run', 'job', '--', 'true')).toMatchObject({ status: 1, err: expect.stringContaining('in time') })
   })
 
   test('L20 cut off from the store, it gives no grace beyond the lease: status 5', async () => {

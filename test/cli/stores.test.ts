@@ -9,7 +9,8 @@ import type { Finding } from '../../lib/cli/backend.ts'
 import type { CliHost } from '../../lib/cli/host.ts'
 import { alonce } from '../../lib/cli/program.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
-import { acquireLock, withIdempotency } from '../../lib/index.ts'
+import { acquireLock, type CrashedAttempt, withIdempotency } from '../../lib/index.ts'
+import type { OnceRecord } from '../../lib/records/record.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { startRedis } from '../../scripts/servers.ts'
@@ -119,6 +120,28 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     await expect(lock.renew()).rejects.toMatchObject({ code })
   })
 
+  test.skipIf(missing ?? kind === 'raft')(
+    'I59 after fences raise, reconcile is told the fence that the attempt had',
+    async () => {
+      const { run, store } = await opened()
+      const key = onceKey('charge', { key: 'p1' })
+      const begun = await store.execute({ type: 'once.begin', key, owner: 'A', leaseMs: 100, retainMs: DAY_MS, hold: true })
+      await run('fences', 'raise', '--yes')
+      const onCrash = { reconcile: ({ fence }: CrashedAttempt) => ({ result: fence }) }
+      const told = await withIdempotency({ store, operation: 'charge', key: 'p1', onCrash, waitMs: 30_000 }, () => 0)
+      expect(begun).toMatchObject({ fence: told })
+    },
+  )
+
+  test.skipIf(missing)('O14 settle keeps the digits of a long number, for clients in other languages', async () => {
+    const { run, store } = await opened()
+    const [key, result] = [onceKey('charge', { key: 'p1' }), '{"id":12345678901234567891}']
+    await store.execute({ type: 'once.begin', key, owner: 'A', leaseMs: 100, retainMs: DAY_MS, hold: true })
+    await until(async () => (await run('settle', 'charge', 'p1', '--result', result, '--reason', 'paid', '--yes')).status === 0)
+    expect(await store.read(key)).toMatchObject({ result: { codec: 'json' } })
+    expect(Buffer.from(((await store.read(key)) as OnceRecord).result?.body as Uint8Array).toString()).toBe(result)
+  })
+
   test.skipIf(missing)('doctor finds no error', async () => {
     const { run } = await opened()
     const { findings } = JSON.parse((await run('doctor', '--json')).out) as { readonly findings: readonly Finding[] }
@@ -134,6 +157,19 @@ test('alonce run needs no store: it takes a file of this machine, and says so', 
   expect(first).toMatchObject({ status: 0, err: expect.stringContaining(`sqlite:${file}`) })
   expect(existsSync(file)).toBe(true)
   expect((await type({}, 'get', 'nightly', '--store', `sqlite:${file}`)).out).toContain('free')
+})
+
+test.each([[['true', '-h']], [['true', '--version']], [['true', '--label', 'x']], [['true', '--json', '--', 'x']]])(
+  'alonce run refuses a command without "--", whose options it would take for its own: %j',
+  async (command) => {
+    expect(await type({}, 'run', 'nightly', ...command)).toMatchObject({ status: 2, out: '', err: expect.stringContaining('--') })
+  },
+)
+
+test('alonce run gives its help, and releases the lock of a command that can’t be started', async () => {
+  expect(await type({}, 'run', '--help')).toMatchObject({ status: 0, out: expect.stringContaining('--grace') })
+  expect(await type({}, 'run', 'unstartable', '--', join(import.meta.filename, 'x'))).toMatchObject({ status: 126 })
+  expect(await type({}, 'run', 'unstartable', '--', 'true')).toMatchObject({ status: 0 })
 })
 
 describe('the store', () => {

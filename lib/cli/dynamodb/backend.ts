@@ -12,6 +12,7 @@ import { isAlonceError } from '../../errors.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import { createTable } from '../../stores/dynamodb/create-table.ts'
 import { judge } from '../../stores/dynamodb/errors.ts'
+import { withoutUndefined } from '../../stores/dynamodb/fields.ts'
 import { address, decodeHead } from '../../stores/dynamodb/item.ts'
 import { lockRules } from '../../stores/dynamodb/lock-writes.ts'
 import { STATUS } from '../../stores/dynamodb/operation-fields.ts'
@@ -149,16 +150,16 @@ async function* raiseFences(connection: Connection): AsyncGenerator<RaisedFences
         ConsistentRead: true,
         FilterExpression: 'sk = :head',
         ExpressionAttributeValues: { ':head': { S: 'head' } },
-        ProjectionExpression: 'pk, sk',
+        ProjectionExpression: 'pk, sk, f, n, x, hd',
         ...(from && { ExclusiveStartKey: from }),
       }),
     )
     to ??= Math.ceil(clock.now().latest)
     const fence = to
-    const keys = (page.Items ?? []).flatMap(({ pk, sk }) => (pk && sk ? [{ pk, sk }] : []))
+    const items = page.Items ?? []
     let raised = 0
-    for (let index = 0; index < keys.length; index += PARALLEL) {
-      const writes = keys.slice(index, index + PARALLEL).map((key) => raise(connection, key, fence))
+    for (let index = 0; index < items.length; index += PARALLEL) {
+      const writes = items.slice(index, index + PARALLEL).map((item) => raise(connection, item, fence))
       raised += (await Promise.all(writes)).filter(Boolean).length
     }
     from = page.LastEvaluatedKey
@@ -167,16 +168,30 @@ async function* raiseFences(connection: Connection): AsyncGenerator<RaisedFences
 }
 
 /** @returns `false` if the record's fence is higher already, or the record is gone */
-async function raise({ client, tableName }: Connection, Key: UpdateItemCommand['input']['Key'], fence: number): Promise<boolean> {
-  const update = new UpdateItemCommand({
-    TableName: tableName,
-    Key,
+async function raise(connection: Connection, { pk, sk, hd, f, n, x }: Item, fence: number): Promise<boolean> {
+  const input = {
+    Key: withoutUndefined({ pk, sk }),
     UpdateExpression: 'SET f = :fence, v = :fence',
     ConditionExpression: 'f < :fence AND v < :fence',
     ExpressionAttributeValues: { ':fence': { N: String(fence) } },
-  })
+  }
+  // Who reconciles is told the fence that the attempt had.
+  const ofHeld = hd && {
+    ...input,
+    UpdateExpression: `${input.UpdateExpression}, cr = if_not_exists(cr, :crashed)`,
+    ConditionExpression: `${input.ConditionExpression} AND f = :f AND attribute_exists(hd)`,
+    ExpressionAttributeValues: withoutUndefined({
+      ...input.ExpressionAttributeValues,
+      ':f': f,
+      ':crashed': { M: withoutUndefined({ f, n, x }) },
+    }),
+  }
+  return (ofHeld && (await update(connection, ofHeld))) || update(connection, input)
+}
+
+async function update({ client, tableName }: Connection, input: Omit<UpdateItemCommand['input'], 'TableName'>): Promise<boolean> {
   try {
-    await client.send(update)
+    await client.send(new UpdateItemCommand({ ...input, TableName: tableName }))
     return true
   } catch (error) {
     if (judge(error, tableName).kind === 'refused') return false

@@ -1,6 +1,8 @@
 import { AlonceError, isAlonceError } from '../../errors.ts'
+import { crashedIn } from '../../records/operation-rules.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import { type Interval, UNKNOWN_TIME } from '../../records/time.ts'
+import { sleep, systemRuntime } from '../../runtime.ts'
 import { recordOf, rowOf } from '../../stores/rows/record-text.ts'
 import type { ListedRows, Row, Rows, Seen } from '../../stores/rows/rows.ts'
 import type { Store } from '../../stores/store.ts'
@@ -108,6 +110,7 @@ function readable(row: Row, key: RecordKey): ListEntry['record'] {
 }
 
 const PARALLEL = 10
+const LOCKED_PAUSE_MS = 200
 /** A client takes a fence from the time as it knows it, which is ahead by its last request at most. */
 const AHEAD_MS = 60_000
 
@@ -135,10 +138,14 @@ async function raise(rows: Rows, { key, ...first }: ListedRows['rows'][number], 
     const record = recordOf(row, key as RecordKey)
     if (!row || !record || record.fence >= fence) return false
     const version = Math.max(fence, record.version + 1)
-    const next = rowOf({ ...record, fence: fence as AlonceRecord['fence'], version })
+    // Who reconciles is told the fence that the attempt had.
+    const held = record.kind === 'once' && record.hold ? { crashed: crashedIn(record) } : {}
+    const next = rowOf({ ...record, ...held, fence: fence as AlonceRecord['fence'], version })
     // A fence may rise late, too.
     const answer = await rows.swap(key, row.version, { ...next, untilMs: Number.MAX_SAFE_INTEGER })
     if (answer.applied === true) return true
+    // A transaction has locked it.
+    if (answer.row?.version === row.version) await sleep(systemRuntime.timer, LOCKED_PAUSE_MS)
     row = answer.row
   }
 }
