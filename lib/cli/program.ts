@@ -29,7 +29,7 @@ export async function alonce(args: readonly string[], host: CliHost): Promise<nu
     status = await command(session, parsed)
   })
   try {
-    refuseBareCommand(program, own)
+    refuseBareCommand(program, own, own.length < args.length)
     await program.parseAsync(args, { from: 'user' })
     return status
   } catch (error) {
@@ -38,12 +38,12 @@ export async function alonce(args: readonly string[], host: CliHost): Promise<nu
 }
 
 /** Before commander sees them: it would take the command's options for ours, and end with 0 for `psql -h`. */
-function refuseBareCommand(program: Command, args: readonly string[]): void {
+function refuseBareCommand(program: Command, args: readonly string[], hasDashes: boolean): void {
   const options = [...program.options, ...(program.commands.find((command) => command.name() === 'run')?.options ?? [])]
   const isValue = (at: number): boolean => options.some(({ long, required }) => required && long === args[at - 1])
-  const [name, , command] = args.filter((word, at) => !word.startsWith('-') && !isValue(at))
-  if (name === 'run' && command !== undefined)
-    throw new UsageError('Put -- before the command: alonce run <lock> -- <command...>')
+  const [name, lock, command] = args.filter((word, at) => !word.startsWith('-') && !isValue(at))
+  if (name === 'run' && (command !== undefined || (hasDashes && (lock === undefined || isValue(args.length)))))
+    throw new UsageError('Put -- between the lock and the command: alonce run <lock> -- <command...>')
 }
 
 function programOf({ out, err, versions }: CliHost, json: boolean, action: ActionOf): Command {

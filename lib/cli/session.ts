@@ -105,7 +105,9 @@ export class Session {
   }
 
   async #open(byDefault: (() => string) | undefined): Promise<Backend> {
-    const url = this.#url ?? (this.#tableName === undefined ? byDefault?.() : undefined)
+    // An empty variable is what a deployment makes of a missing value: it does not ask for the default.
+    const isNamed = (this.options.table ?? this.host.env['ALONCE_TABLE'] ?? this.host.env['ALONCE_URL']) !== undefined
+    const url = this.#url ?? (isNamed ? undefined : byDefault?.())
     return url === undefined ? this.#openTable(this.tableOptions()) : this.#openUrl(addressOf(url))
   }
 

@@ -74,7 +74,7 @@ async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt
     key,
     attempt: crashed?.attempt ?? 0,
     fence: crashed?.fence ?? (0 as Fence),
-    ageMs: Math.max(0, plan.store.now().earliest - (crashed?.expiresAtMs ?? 0)),
+    ageMs: Math.max(0, plan.store.now().earliest - (crashed?.expiresAtMs ?? Number.POSITIVE_INFINITY)),
     checkpoints: await checkpoints.left(),
     signal: claim.lease.signal,
     downstreamKey: (name) => downstreamKeyOf({ record: key, epoch, name: checkedName(name) }),

@@ -93,9 +93,14 @@ function begin(record: OnceRecord | undefined, command: OnceBegin, moment: Momen
   return next(begun, started(begun, record?.status === 'in-progress'))
 }
 
-/** The attempt whose outcome is open, if the record's owner does not come back. */
-export const crashedIn = ({ crashed, fence, attempt, expiresAtMs }: OnceRecord): Crashed =>
-  crashed ?? { fence, attempt, expiresAtMs }
+/**
+ * The attempt whose outcome is open, if the record's owner does not come back. `crashed` names the owner itself where its fence was
+ * raised: then it may have gone on renewing.
+ */
+export function crashedIn({ crashed, fence, attempt, expiresAtMs }: OnceRecord): Crashed {
+  const open = crashed ?? { fence, attempt }
+  return { ...open, expiresAtMs: (open.attempt === attempt ? undefined : crashed?.expiresAtMs) ?? expiresAtMs }
+}
 
 /**
  * Whether the record stands in the sender's way (V7): a kept result, a live lease, a held attempt of any age, or another payload under

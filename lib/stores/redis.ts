@@ -128,8 +128,14 @@ class HashRows implements Rows {
       rows: seen.flatMap(({ key, row }) => (row ? [{ key, ...row }] : [])),
       scanned: most,
       next: String(next) === '0' ? undefined : String(next),
-      now: seen[0]?.now ?? (await this.load('')).now,
+      now: seen[0]?.now ?? (await this.#now()),
     }
+  }
+
+  /** Without a key: in a cluster, that would be another server's. */
+  async #now(): Promise<Seen['now']> {
+    const [seconds, micros] = (await this.#ask(({ send }) => send('TIME'))) as readonly unknown[]
+    return exactly(Number(seconds) * 1000 + Math.floor(Number(micros) / 1000))
   }
 
   async #run(script: string, key: string, args: readonly (string | number)[]): Promise<Seen & { readonly applied: boolean }> {

@@ -85,7 +85,7 @@ export class History {
     for (const [key, known] of this.#known) {
       if (known.record?.kind !== 'once') continue
       const bytes = encodeRecord(keptLonger(known.record, ms))
-      const model = known.model.result ? { ...known.model, endsAtMs: Number(known.model.endsAtMs) + ms } : known.model
+      const model = known.model.endsAtMs ? { ...known.model, endsAtMs: known.model.endsAtMs + ms } : known.model
       this.#set(key, { ...known, model, record: decodeRecord(bytes), checksum: crc32(Buffer.from(bytes).toString('base64')) })
     }
   }

@@ -1,7 +1,8 @@
 import { expect, test, vi } from 'vitest'
 import { rowsBackend } from '../../lib/cli/rows/backend.ts'
 import { acquireLock, makeIdempotent } from '../../lib/index.ts'
-import type { RecordKey } from '../../lib/records/record.ts'
+import { crashedIn } from '../../lib/records/operation-rules.ts'
+import type { OnceRecord, RecordKey } from '../../lib/records/record.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 
@@ -78,4 +79,14 @@ test('fences raise pauses before it tries a locked row again', async () => {
   })
   expect(await pagesOf(backend.raiseFences())).toMatchObject([{ raised: 1 }])
   expect(order).toEqual(['other work'])
+})
+
+test('I59 an attempt that goes on after fences raise is no older for that, and versions stay with the time', async () => {
+  const { rows, backend } = opened()
+  const attempt = { key: 'once/charge/p1' as RecordKey, owner: 'A' }
+  await backend.store.execute({ type: 'once.begin', ...attempt, leaseMs: 100, retainMs: 1000, hold: true })
+  await pagesOf(backend.raiseFences())
+  expect(rows.peek(attempt.key)?.version).toBeLessThan(Date.now() + 10_000)
+  const extended = await backend.store.execute({ type: 'once.extend', ...attempt, leaseMs: 3_600_000 })
+  expect(extended).toMatchObject({ expiresAtMs: crashedIn((await backend.read(attempt.key)) as OnceRecord).expiresAtMs })
 })

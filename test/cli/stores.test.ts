@@ -166,6 +166,16 @@ test.each([[['true', '-h']], [['true', '--version']], [['true', '--label', 'x']]
   },
 )
 
+test('alonce run takes no command for a lock that was left out, and no empty variable for a lock of this machine', async () => {
+  expect(await type({}, 'run', '--', 'nice', 'true')).toMatchObject({ status: 2 })
+  expect(await type({}, 'run', 'nightly', '--label', '--', 'true', '-h')).toMatchObject({ status: 2 })
+  for (const env of [{ ALONCE_URL: '' }, { ALONCE_TABLE: '' }])
+    expect(await type(env, 'run', 'nightly', '--', 'true')).toMatchObject({
+      status: 2,
+      err: expect.stringContaining('ALONCE_URL'),
+    })
+})
+
 test('alonce run gives its help, and releases the lock of a command that can’t be started', async () => {
   expect(await type({}, 'run', '--help')).toMatchObject({ status: 0, out: expect.stringContaining('--grace') })
   expect(await type({}, 'run', 'unstartable', '--', join(import.meta.filename, 'x'))).toMatchObject({ status: 126 })

@@ -231,8 +231,8 @@ const bugs = {
     },
     {
       name: 'reconcile is asked about an attempt that has only asked itself',
-      find: '  crashed ?? { fence,',
-      replace: '  undefined ?? { fence,',
+      find: '= crashed ?? { fence,',
+      replace: '= undefined ?? { fence,',
     },
   ],
   'stores/dynamodb/clock.ts': [

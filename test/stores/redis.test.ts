@@ -214,3 +214,10 @@ async function cutter({ port }: URL) {
     [Symbol.asyncDispose]: async () => void proxy.close(),
   }
 }
+
+test.skipIf(missing)('a page without a record asks for no key: in a cluster, another server may have it', async () => {
+  const call = (command: string, ...args: string[]) =>
+    command === 'eval' ? Promise.reject(new Error('MOVED 0 elsewhere')) : admin.call(command, ...args)
+  const page = await redisRows({ client: { call }, prefix: 'nothing:' }).list?.({ prefix: '', from: undefined, most: 9 })
+  expect(Math.abs(Number(page?.now.latest) - Date.now())).toBeLessThan(60_000)
+})

@@ -137,7 +137,8 @@ async function raise(rows: Rows, { key, ...first }: ListedRows['rows'][number], 
   for (let row: Row | undefined = first; ; ) {
     const record = recordOf(row, key as RecordKey)
     if (!row || !record || record.fence >= fence) return false
-    const version = Math.max(fence, record.version + 1)
+    // Not ahead of the time: versions would be counted one by one, and could come again after the next failover.
+    const version = Math.max(fence - AHEAD_MS, record.version + 1)
     // Who reconciles is told the fence that the attempt had.
     const held = record.kind === 'once' && record.hold ? { crashed: crashedIn(record) } : {}
     const next = rowOf({ ...record, ...held, fence: fence as AlonceRecord['fence'], version })

@@ -36,13 +36,19 @@ export function recovered(marks: Marks, { timeMs, wallMs }: Recovery): Marks {
 
 /**
  * The new cluster begins at the wall clock's time, and the old one's had fallen behind it by every pause of its life. That leap must not
- * count against what an operation keeps.
+ * count against what an operation keeps, nor to the age of a crashed attempt.
  */
-export const keptLonger = (record: OnceRecord, leapMs: number): OnceRecord => ({
-  ...record,
-  retainUntilMs: record.retainUntilMs && record.retainUntilMs + leapMs,
-  purgeAtMs: record.purgeAtMs && record.purgeAtMs + leapMs,
-})
+export function keptLonger(record: OnceRecord, leapMs: number): OnceRecord {
+  const { retainUntilMs, purgeAtMs, expiresAtMs, crashed } = record
+  const later = (ms: number | undefined): number | undefined => ms && ms + leapMs
+  return {
+    ...record,
+    retainUntilMs: later(retainUntilMs),
+    purgeAtMs: later(purgeAtMs),
+    expiresAtMs: later(expiresAtMs),
+    crashed: crashed && { ...crashed, expiresAtMs: later(crashed.expiresAtMs) },
+  }
+}
 
 type Circumstances = Moment & Pick<Marks, 'floor' | 'grantsFromMs'>
 

@@ -107,3 +107,14 @@ test('I46 results and checkpoints outlive a restore, however far the cluster’s
   driver.pass(DAY_MS)
   expect(driver.send(begin('b'))).toMatchObject({ outcome: 'started' })
 })
+
+test.each([0, 1])('I59 nor does that leap count to the age of a crashed attempt, after %i who have asked', async (asked) => {
+  const original = new Driver()
+  original.grant(begin('a', { hold: true }))
+  original.pass(11_000)
+  if (asked) original.grant(begin('b', { reconcile: true }))
+  const wallMs = original.timeMs + DAY_MS
+  original.machine.recover({ timeMs: wallMs, wallMs })
+  original.timeMs = wallMs + 60_000
+  expect(original.send(begin('c', { reconcile: true }))).toMatchObject({ crashed: { expiresAtMs: wallMs - 1000 } })
+})
