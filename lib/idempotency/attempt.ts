@@ -54,7 +54,7 @@ export class Attempt {
   }
 
   get checkpoints(): Checkpoints {
-    this.#checkpoints ??= new Checkpoints(this.claim)
+    this.#checkpoints ??= new Checkpoints(this)
     return this.#checkpoints
   }
 
@@ -65,9 +65,11 @@ export class Attempt {
     return this.#completedBy(completeInTransaction(this.claim, items, result), result)
   }
 
-  /** See `Operation.complete`. */
-  completeWithin<R>(transaction: object, result: R): Promise<R> {
-    return this.#completedBy(completeWithin(this.claim, transaction, result), result)
+  /** See `Operation.complete`. `kept`: what is stored instead, where an entrance has yet to make that. */
+  completeWithin<R>(transaction: object, result: R, kept?: Promise<unknown>): Promise<R> {
+    // In a box: a query of an ORM would run if anybody waited for it.
+    const boxed = kept?.then((value) => ({ value })) ?? Promise.resolve({ value: result })
+    return this.#completedBy(completeWithin(this.claim, transaction, boxed), result)
   }
 
   async #completedBy<R>(transaction: Promise<TransactionOutcome>, result: R): Promise<R> {
@@ -147,7 +149,7 @@ export class Attempt {
     this.#ended = true
     this.claim.lease.look()
     if (this.claim.lease.end || readable(() => comesOfAbort(error))) this.isCutShort = true
-    if (this.#mustStayHeld()) return this.#abandon()
+    if (this.mustStayHeld()) return this.#abandon()
     const transacted = await this.#afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
@@ -159,7 +161,7 @@ export class Attempt {
   }
 
   /** A signal has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
-  #mustStayHeld(): boolean {
+  mustStayHeld(): boolean {
     if (!this.claim.call.plan.hold) return false
     if (this.isCutShort || this.#checkpoints?.isCutShort || this.claim.call.signals.some(({ aborted }) => aborted)) return true
     // The function around may have failed first, as `Promise.all` does.
@@ -175,7 +177,7 @@ export class Attempt {
 
   async #storeError(error: unknown): Promise<void> {
     await this.checkpoints.settle()
-    if (this.#mustStayHeld()) this.#leave('unknown')
+    if (this.mustStayHeld()) this.#leave('unknown')
     else await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
   }
 
@@ -280,7 +282,7 @@ export class Attempt {
     // Another attempt would take a step again that is still under way: a charge beside one that has failed.
     const isSettled = await this.checkpoints.settle()
     if (!isSettled) this.#leave('still-running')
-    else if (this.#mustStayHeld()) this.#leave('unknown')
+    else if (this.mustStayHeld()) this.#leave('unknown')
     else await this.#sendAbandon(code, error)
   }
 

@@ -2,11 +2,11 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { checkOnce, hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { hasCut, leasesAround } from '../lease/around.ts'
-import { comesOfAbort, innermost, resultOf } from '../lease/ended.ts'
+import { comesOfAbort, innermost } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { StoredResult } from '../records/record.ts'
 import type { Claim } from './claim.ts'
-import { checkedName } from './operation.ts'
+import { checkedName, type OwnedOperation, runWithin } from './operation.ts'
 import { jsonCodec, recall, storedValue } from './result-encoding.ts'
 
 /** Refused duplicates cost by the record's size. */
@@ -19,8 +19,16 @@ const NO_VALUE = '?:'
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
 
+/** What the steps need of their attempt. */
+interface Host {
+  readonly claim: Claim
+  readonly handle: OwnedOperation
+  mustStayHeld(): boolean
+}
+
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */
 export class Checkpoints {
+  readonly #host: Host
   readonly #claim: Claim
   /** The steps that have failed, and of which nobody knows what they have done. */
   readonly #unknown = new Set<string>()
@@ -33,14 +41,20 @@ export class Checkpoints {
   /** `closing`: only within a step may another begin. */
   #state: 'open' | 'closing' | 'closed' = 'open'
 
-  constructor(claim: Claim) {
-    this.#claim = claim
-    this.#stored = new Map(Object.entries(claim.started.checkpoints))
+  constructor(host: Host) {
+    this.#host = host
+    this.#claim = host.claim
+    this.#stored = new Map(Object.entries(host.claim.started.checkpoints))
   }
 
   /** The function may throw the error of another step. */
   get isCutShort(): boolean {
     return this.#unknown.size > 0
+  }
+
+  /** A step is under way, or has ended without an outcome. */
+  get isBusy(): boolean {
+    return this.#own.size > 0
   }
 
   /** See `Operation.checkpoint`. */
@@ -99,14 +113,16 @@ export class Checkpoints {
 
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
     const around = leasesAround()
-    const value = await resultOf(fn).catch((error) => {
-      if (around.some(hasCut) || readable(() => comesOfAbort(error))) this.#unknown.add(name)
-      const { plan } = this.#claim.call
-      if (plan.hold && plan.onError(error) === 'hold') this.#unknown.add(name)
+    const { call, lease, owner } = this.#claim
+    const current = innermost('operations')?.operation as OwnedOperation | undefined
+    // A run of its own: the function may end first, and the step still has to find its operation. An entrance may have its own handle.
+    const value = await runWithin(current?.owner === owner ? current : this.#host.handle, fn).catch((error) => {
+      const isCut = lease.hasCut || around.some(hasCut) || readable(() => comesOfAbort(error))
+      if (isCut || this.#host.mustStayHeld() || (call.plan.hold && call.plan.onError(error) === 'hold')) this.#unknown.add(name)
       throw error
     })
     const kept = await this.#save(name, value)
-    this.#claim.lease.look()
+    lease.look()
     return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
   }
 

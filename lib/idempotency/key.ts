@@ -25,7 +25,10 @@ export function onceKey(operation: string, parts: KeyParts): RecordKey {
 }
 
 /** What `fetch` and templates make of a value that holds no key: all such requests would be one. */
-export const ACCIDENT: RegExp = /^(?:undefined|null|NaN|\[object \w+\])$/
+const ACCIDENT = /^(?:undefined|null|NaN|\[object \w+\])$/
+
+/** The same for a key that comes by HTTP, from Python and Go too. */
+export const isAccident = (key: string): boolean => ACCIDENT.test(key) || key === 'None' || key === '<nil>'
 
 const canonicalParts = (key: KeyPart): string =>
   canonicalKey(

@@ -53,13 +53,18 @@ export async function completeInTransaction(
  * Completes the attempt in a transaction that the caller has opened, and will commit or roll back. The database decides whether it
  * still may, not our clocks: only that keeps the caller from committing.
  */
-export async function completeWithin(claim: Claim, transaction: object, value: unknown): Promise<TransactionOutcome> {
-  const within = claim.call.plan.store.within?.(transaction)
+export async function completeWithin(
+  claim: Claim,
+  transaction: object,
+  result: Promise<{ readonly value: unknown }>,
+): Promise<TransactionOutcome> {
+  const { call, owner, lease } = claim
+  const completion = result.then(({ value }) => completionOf(claim, value))
+  completion.catch(() => undefined) // a refusal may come first
+  const within = call.plan.store.within?.(transaction)
   if (!within) throw unable(claim)
-  const given = Promise.resolve(value)
-  const completion = given.then((known) => completionOf(claim, known))
-  const { outcome } = await within.complete(claim.call.key, completion)
-  return outcome === 'lost' ? { outcome, error: claim.lease.lose(outcome) } : { outcome, value: await given, within }
+  const { outcome } = await within.complete({ key: call.key, owner }, completion)
+  return outcome === 'lost' ? { outcome, error: lease.lose(outcome) } : { outcome, ...(await result), within }
 }
 
 async function completionOf({ call, owner }: Claim, value: unknown): Promise<TokenCompletion> {

@@ -133,7 +133,9 @@ export interface Run {
 
 /** What a lock is told of the checkpoints under it. `key`: of their operation. */
 export interface LockSteps {
-  /** `within`: the ids of the steps around the new one. @throws LeaseEndedError when the lock is being given back */
+  /** The lock's function has not ended. */
+  readonly isOpen: boolean
+  /** `within`: the ids of the steps around the new one. @throws LeaseEndedError when the lock's function has failed */
   admit(key: string, within: readonly string[]): void
   /** `ended` never rejects. */
   add(key: string, id: string, ended: Promise<unknown>): void

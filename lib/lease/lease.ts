@@ -71,7 +71,8 @@ const OVERDUE_MS = 900_000
 export class Lease {
   readonly #held: Held
   readonly #grantedAt: ClockReading
-  readonly #around = innermost('operations')
+  /** Not one that has ended: where each job starts the next, all would be kept. */
+  readonly #around = outwards(innermost('operations')).find((run) => !run.isOver)
   #expiresAtMs: number
   /** By the monotonic clock. */
   #renewAtMs: number
@@ -182,9 +183,9 @@ export class Lease {
     return this.#inFlight
   }
 
-  /** Resolves when no renewal is under way, whatever has become of it. */
-  async idle(): Promise<void> {
-    await this.#inFlight?.catch(() => undefined)
+  /** The one that is under way. */
+  get renewal(): Promise<void> | undefined {
+    return this.#inFlight
   }
 
   /** The record is being completed: nothing is renewed meanwhile, and a renewal under way may be refused without alarm. */

@@ -6,6 +6,7 @@ import { type Grant, Lease } from '../lease/lease.ts'
 import { startTiming } from '../lease/timing.ts'
 import type { Hint } from '../records/command.ts'
 import type { Fence, Holder } from '../records/record.ts'
+import { sleep } from '../runtime.ts'
 import type { Store } from '../stores/store.ts'
 import type { GuardItem } from '../stores/transaction.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced } from './fenced.ts'
@@ -115,6 +116,9 @@ export interface LockGrant extends Grant {
   readonly hint?: Hint | undefined
 }
 
+/** A renewal that finds its row locked pauses for up to half a second. */
+const MAX_GIVE_WAY_MS = 600
+
 /** Its fields are private, so that printing a handle shows no owner. */
 export class LeasedLock implements HeldLock {
   readonly #request: LockRequest
@@ -201,11 +205,15 @@ export class LeasedLock implements HeldLock {
   async #guardWithin(transaction: object): Promise<void> {
     const { store, key } = this.#request
     if (!store.within) throw this.#unable()
-    const within = store.within(transaction)
-    // Between guarded transactions that follow each other, a renewal would never find the record free.
-    await this.#lease.idle()
-    const { outcome } = await within.guard(key, this.#grant)
+    const { outcome } = await store.within(transaction).guard(key, this.#grant, this.#afterRenewal())
     if (outcome === 'lost') throw this.#lease.lose(outcome)
+  }
+
+  /** Between guarded transactions in a row, a renewal would never find the record free. Not for long: it may be waiting for this one. */
+  #afterRenewal(): Promise<void> | undefined {
+    const { store, leaseMs } = this.#request
+    const ended = this.#lease.renewal?.catch(() => undefined)
+    return ended && Promise.race([ended, sleep(store.runtime.timer, Math.min(MAX_GIVE_WAY_MS, leaseMs / 20))])
   }
 
   #unable(): AlonceError {
@@ -350,7 +358,7 @@ export function runHolding<R>(lock: HeldLock | undefined, fn: () => R, steps?: S
   const outer = trimmed(holding().getStore())
   const run: Holding = { lock, outer, steps: steps ?? outer?.steps }
   const returned = holding().run(run, () => resultOf(fn))
-  const result = steps ? returned.finally(() => steps.close()) : returned
+  const result = steps?.after(returned) ?? returned
   noteEnd(run, result)
   return result
 }

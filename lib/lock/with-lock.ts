@@ -1,7 +1,7 @@
 import { checkCall, checkWrappable, readable } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
-import { innermost, isStillRead, type Signalling } from '../lease/ended.ts'
+import { innermost, isStillRead } from '../lease/ended.ts'
 import { findContext } from '../lease/invocation.ts'
 import type { KeyPart } from '../records/key.ts'
 import { readClock } from '../stores/server-clock.ts'
@@ -48,7 +48,7 @@ export async function withLock(options: WithLockOptions, fn: (lock: Lock) => unk
 
 /** How the code is to run. */
 export type Entered =
-  | { readonly as: 'holder'; readonly lock: HeldLock; readonly around: readonly Signalling[] }
+  | { readonly as: 'holder'; readonly lock: HeldLock; readonly steps?: Steps }
   | { readonly as: 'skipped' }
   | { readonly as: 'unprotected' }
 
@@ -70,21 +70,24 @@ export async function enter<A extends readonly unknown[]>(
   const own = ownLock(requests, context)
   if (own) throw heldByCaller(own) // with `skip` too: a job that is wrapped twice would never run
   const around = leasesAround(given)
-  const entered = await take(settings, requests, around)
+  const outer = innermost('locks')?.steps
+  // One that has ended by now is only an earlier job of a queue.
+  const within = outer?.isOpen ? outer : undefined
+  const entered = await take(settings, requests)
   const end = earlyEndOf(around)
-  if (!end) return entered
-  if (entered.as === 'holder') await entered.lock[Symbol.asyncDispose]()
-  throw end
+  if (end && entered.as === 'holder') await entered.lock[Symbol.asyncDispose]()
+  if (end) throw end
+  if (entered.as !== 'holder' || around.length === 0) return entered
+  return { ...entered, steps: new Steps(entered.lock.locks[0] ?? entered.lock, around, within) }
 }
 
 async function take<A extends readonly unknown[]>(
   settings: LockSettings<A>,
   requests: ReturnType<typeof lockRequests>,
-  around: readonly Signalling[],
 ): Promise<Entered> {
   try {
     const outcome = await acquireAll(requests)
-    if (outcome.lock) return { as: 'holder', lock: outcome.lock, around }
+    if (outcome.lock) return { as: 'holder', lock: outcome.lock }
     const { held, request } = outcome
     if (settings.onHeld === 'reject' || isOwnGrant(held.holder)) throw lockHeld(request, held)
     report(request, 'skipped', { fence: held.fence, holder: held.holder.label })
@@ -106,15 +109,13 @@ export async function runUnder<R>(entered: Entered, fn: (lock: Lock | undefined)
     case 'unprotected':
       return await runHolding(undefined, () => fn(undefined))
     case 'holder': {
-      const { lock, around } = entered
-      const steps = around.length > 0 ? new Steps(lock.locks[0] ?? lock, around, innermost('locks')?.steps) : undefined
+      const { lock, steps } = entered
       try {
         const value = await runHolding(lock, () => fn(lock), steps)
         if (isStillRead(value)) lock.silence()
         return value
       } finally {
         await lock[Symbol.asyncDispose]()
-        steps?.end()
       }
     }
   }

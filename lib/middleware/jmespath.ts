@@ -8,7 +8,7 @@ type Searched = Parameters<typeof search>[1]
 const MAX_EXPRESSION_CHARS = 1024
 const LITERAL = /'[^']*'|`[^`]*`/g
 /** `['user', 'id']` is a list of two texts, where `["user", "id"]` selects two members. */
-const ONLY_TEXTS = /^\s*'\s*$|(?<!contains\(\s*)[[{](\s*(\w+\s*:\s*)?'\s*,?)+[\]}]/
+const ONLY_TEXTS = /(^|(?<!\|)\|)\s*'\s*$|(?<!contains\(\s*)[[{](\s*((\w+|"[^"]*")\s*:\s*)?'\s*,?)+[\]}]/
 /** What `powertools_base64` makes of bytes that are no UTF-8: different ones become the same text. */
 const UNDECODED = '\ufffd'
 
@@ -31,7 +31,9 @@ export function jmespath(expression: string): (event: unknown) => KeyPart {
     try {
       const found = find(event) ?? undefined
       const isLossy = expression.includes('powertools_base64') && JSON.stringify(found)?.includes(UNDECODED)
-      return (isLossy ? undefined : found) as KeyPart
+      if (isLossy)
+        throw new AlonceError('KEY_INVALID', `"${expression}" has found bytes that are no UTF-8. Leave them in Base64.`)
+      return found as KeyPart
     } catch (error) {
       throw unusable(expression, error)
     }

@@ -81,9 +81,19 @@ export interface Within {
    * Takes the record at once, before `completion` is there: by then the connection may be in another transaction. After `lost` the
    * transaction can't be committed any more.
    */
-  complete(key: RecordKey, completion: Promise<TokenCompletion>): Promise<{ readonly outcome: 'completed' } | Lost>
-  /** Nobody takes the lock over until the transaction has ended. After `lost` it can't be committed any more. */
-  guard(key: RecordKey, grant: { readonly owner: string; readonly fence: Fence }): Promise<{ readonly outcome: 'held' } | Lost>
+  complete(
+    attempt: Pick<TokenCompletion, 'key' | 'owner'>,
+    completion: Promise<TokenCompletion>,
+  ): Promise<{ readonly outcome: 'completed' } | Lost>
+  /**
+   * Nobody takes the lock over until the transaction has ended. After `lost` it can't be committed any more. `turn`: the record is
+   * locked only after this, and only if the connection is still in the same transaction.
+   */
+  guard(
+    key: RecordKey,
+    grant: { readonly owner: string; readonly fence: Fence },
+    turn?: Promise<void>,
+  ): Promise<{ readonly outcome: 'held' } | Lost>
   /**
    * What has become of the completion, when the function has returned. An error: all was rolled back. `unrecorded`: only its savepoint was.
    * `unknown`: the transaction is still open, or the store does not answer. Never throws.

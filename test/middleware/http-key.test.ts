@@ -37,6 +37,8 @@ describe('the header Idempotency-Key', () => {
     ['undefined'],
     ['null'],
     ['[object Promise]'],
+    ['None'],
+    ['"undefined"'],
     ['a,b'],
     ['k\u0000'],
     ['a\tb'],

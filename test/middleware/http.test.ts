@@ -1,6 +1,4 @@
 import { setImmediate } from 'node:timers/promises'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import middy from '@middy/core'
 import { currentOperation, makeLocked, withLock } from 'alonce'
 import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency } from 'alonce/http'
@@ -11,6 +9,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
 import { albEvent, httpEvent, restEvent } from '../scenarios/http/entrances.ts'
+import { collectGarbage } from '../support/garbage.ts'
 import { World } from '../support/world.ts'
 
 const options = () => ({ store: memoryStore(), operation: 'pay' })
@@ -542,8 +541,6 @@ test('H3 a response counts as one where a server has replaced the global class, 
 })
 
 test('I41 clones live as long as the bodies that they are of: some versions of Node cancel the body with its clone', async () => {
-  setFlagsFromString('--expose-gc')
-  const collect = runInNewContext('gc') as () => void
   const clones: WeakRef<object>[] = []
   const watched = <M extends Request | Response>(message: M): M => {
     const clone = message.clone.bind(message)
@@ -552,7 +549,7 @@ test('I41 clones live as long as the bodies that they are of: some versions of N
   const request = watched(post())
   const response = await fetchIdempotency(() => watched(new Response('paid')), options())(request)
   await setImmediate()
-  collect()
+  collectGarbage()
   expect(clones.map((clone) => clone.deref() !== undefined)).toEqual([true, true])
   expect([await request.text(), await response.text()]).toEqual(['{}', 'paid'])
 })
@@ -571,4 +568,28 @@ test('I52 work in the stream of a response still hears that its time is over', a
   }
   const pay = fetchIdempotency(answer, { store: memoryStore({ runtime: client }), operation: 'pay', timeoutMs: 1000 })
   expect(await (await world.run(pay(post()))).text()).toBe('stopped')
+})
+
+test('I7 what a fetch handler has left running finds no operation when its response is stored', async () => {
+  let later: Promise<unknown> | undefined
+  const { promise: answered, resolve } = Promise.withResolvers<void>()
+  const pay = fetchIdempotency(() => {
+    later = answered.then(() => currentOperation().downstreamKey('charge'))
+    return new Response('paid')
+  }, options())
+  await pay(post())
+  resolve()
+  await expect(later).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+})
+
+test('I45 Lambda’s context counts among the further arguments of a fetch handler', async () => {
+  const onEvent = vi.fn()
+  const pay = fetchIdempotency((_, _context: object) => new Response('paid'), { ...options(), onEvent })
+  await pay(post(), { ...context, awsRequestId: 'r1' })
+  expect(onEvent).toHaveBeenCalledWith(expect.objectContaining({ event: 'started', label: 'r1' }))
+})
+
+test('a body with a member "pipe" is no stream', async () => {
+  const pay = httpIdempotency(async () => ({ statusCode: 201, body: { pipe: 'steel' } }), options())
+  expect(await pay(httpEvent(sent), context)).toMatchObject({ statusCode: 201 })
 })

@@ -31,7 +31,6 @@ describe('a JMESPath key', () => {
     ['powertools_json(body).paymentId', { body: '{}' }],
     ['powertools_json(body).paymentId', { body: 'no JSON' }],
     ['powertools_base64_gzip(body)', { body: 'AAAA' }],
-    ['powertools_base64(key)', { key: Buffer.of(0, 201).toString('base64') }],
     ['items[*].id', { items: [] }],
     ['paymentId', null],
   ])('I20 %s of an event that lacks it is a missing key: %j', async (expression, event) => {
@@ -85,6 +84,8 @@ test.each([
   "powertools_json(body).['user', 'id']",
   "headers.['idempotency-key']",
   "{ user: 'user', id: 'id' }",
+  `{ "tenant-id": 'tenant' }`,
+  "body | 'id'",
   "join('-', ['user', 'id'])",
 ])('%s would make all calls one, and is refused', (expression) => {
   expect(() => jmespath(expression)).toThrow(/the same for every event/)
@@ -115,4 +116,9 @@ test('a call with a key does not run unprotected because its fingerprint misses 
     onMissingKey: 'run-unprotected',
   })
   await expect(charge({ id: 'p1' })).rejects.toMatchObject({ code: 'KEY_MISSING' })
+})
+
+test('I42 bytes that are no UTF-8 are refused: different ones would be one key, and a missing one may run unprotected', () => {
+  const key = () => jmespath('powertools_base64(key)')({ key: Buffer.of(0, 201).toString('base64') })
+  expect(key).toThrow(expect.objectContaining({ code: 'KEY_INVALID' }))
 })

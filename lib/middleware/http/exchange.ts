@@ -6,7 +6,7 @@ import { beginOperation } from '../../idempotency/once.ts'
 import { type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan, Reconcile } from '../../idempotency/options.ts'
 import { signalsAmong } from '../../lease/around.ts'
-import { isStillRead } from '../../lease/ended.ts'
+import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
 import { escapePart } from '../../records/key.ts'
 import { type HttpSettings, planFor } from './options.ts'
@@ -112,19 +112,21 @@ async function finish<A>(attempt: Attempt, { answers, rest, run, refuse, setting
   }
   const writing: Writing = {
     transact: (items, result) => offer('transact', result, async (kept) => attempt.transact(items, await kept)),
-    complete: (result, { within }) => offer('complete', result, (kept) => attempt.completeWithin(within, kept)),
+    complete: (result, { within }) => offer('complete', result, (kept) => attempt.completeWithin(within, result, kept)),
   }
-  let answer: A
-  try {
-    answer = await runWithin(withWriting(attempt.handle, writing), run).finally(() => {
+  // Its body is read within the operation: the work may go on in there.
+  const respond = async (): Promise<Judged & { readonly answer: A }> => {
+    const answer = await resultOf(run).finally(() => {
       if (readable(() => signalsAmong(rest).some(({ aborted }) => aborted))) attempt.isCutShort = true
     })
-  } catch (error) {
-    await attempt.fail(error)
-    throw error
+    return { answer, ...(await judged<A>(answer, answers, settings)) }
   }
-  const { kept, policy, isStream } = await judged(answer, answers, settings)
-  // Not before its body is read: the work may go on in there.
+  const { answer, kept, policy, isStream } = await runWithin(withWriting(attempt.handle, writing), respond).catch(
+    async (error) => {
+      await attempt.fail(error)
+      throw error
+    },
+  )
   if (isStillRead(answer)) attempt.silence()
   // A transaction that the handler has not waited for must begin before the attempt ends.
   await reading?.catch(() => undefined)

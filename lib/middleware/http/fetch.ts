@@ -1,5 +1,6 @@
-import { checkOnce } from '../../check.ts'
+import { checkOnce, readable } from '../../check.ts'
 import { AlonceError } from '../../errors.ts'
+import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
 import { asked, type HttpRequest } from './request.ts'
@@ -28,7 +29,7 @@ export function fetchIdempotency<A extends unknown[]>(
     const run = async (): Promise<Response> => handler(request, ...rest)
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const seen = asked(await requestOf(request), request, settings.header)
-    return exchange(settings, { asked: seen, context: undefined, rest, answers, run })
+    return exchange(settings, { asked: seen, context: readable(() => findContext(rest)), rest, answers, run })
   }
 }
 

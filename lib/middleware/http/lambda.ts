@@ -112,7 +112,7 @@ const asSent = (answer: unknown): unknown =>
   isParts(answer) && 'toJSON' in answer && typeof answer.toJSON === 'function' ? answer.toJSON() : answer
 
 const isStream = (body: unknown): boolean =>
-  typeof body === 'object' && body !== null && ('getReader' in body || 'pipe' in body || Symbol.asyncIterator in body)
+  ['getReader', 'pipe', Symbol.asyncIterator].some((name) => typeof Object(body)[name] === 'function')
 
 /** A copy without these headers. Cookies of format 2.0 are `Set-Cookie` headers under another name. */
 function without(answer: unknown, omitted: ReadonlySet<string>): unknown {

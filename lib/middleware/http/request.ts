@@ -1,4 +1,4 @@
-import { ACCIDENT } from '../../idempotency/key.ts'
+import { isAccident } from '../../idempotency/key.ts'
 import type { Payload } from '../../idempotency/options.ts'
 import { sha256 } from '../../runtime.ts'
 
@@ -83,7 +83,6 @@ export function headerKey(values: readonly string[]): HeaderKey {
 }
 
 function bare(raw: string): string | HeaderKey {
-  if (ACCIDENT.test(raw)) return invalid('holds what a client sends for a missing value')
   return raw === '' || BARE.test(raw) ? raw : invalid('may hold printable ASCII only, and needs quotes around a comma or a quote')
 }
 
@@ -96,6 +95,7 @@ function unquoted(raw: string): string | HeaderKey {
 function checked(key: string | HeaderKey): HeaderKey {
   if (typeof key !== 'string') return key
   if (key === '') return invalid('is empty')
+  if (isAccident(key)) return invalid('holds what a client sends for a missing value')
   return key.length > MAX_KEY_CHARS ? tooLong : { is: 'given', key }
 }
 

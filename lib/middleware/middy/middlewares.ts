@@ -56,7 +56,7 @@ export function idempotent<TEvent = unknown>(
         take(request, {
           by,
           end: (ending) => endAttempt(begun.attempt, ending),
-          settle: () => begun.attempt.checkpoints.settle(),
+          attempt: begun.attempt,
         })
         return expose(request, 'operation', begun.attempt.handle)
     }
@@ -142,7 +142,9 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
 /** Never throws: an event reports a release that fails, which hides neither the response nor an error. */
 async function endLock(lock: HeldLock, ending: Ending, request: MiddyRequest): Promise<unknown> {
   // The steps of an operation before it in the chain run under this lock.
-  if (ending.as === 'threw') for (const { settle } of registryOf(request).taken) await settle?.()
+  for (const { attempt } of registryOf(request).taken) {
+    if (ending.as === 'threw' || (ending.as === 'returned' && attempt?.checkpoints.isBusy)) await attempt?.checkpoints.settle()
+  }
   if (ending.as === 'still-running') lock.stop()
   else await lock[Symbol.asyncDispose]()
   return ending.as === 'returned' ? ending.value : undefined

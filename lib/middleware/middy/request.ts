@@ -1,3 +1,4 @@
+import type { Attempt } from '../../idempotency/attempt.ts'
 import type { Operation } from '../../idempotency/operation.ts'
 import { resultOf } from '../../lease/ended.ts'
 import type { Lock } from '../../lock/lock.ts'
@@ -28,8 +29,8 @@ export interface Taken {
   readonly by: symbol
   /** Resolves to the response: another one only when a newer attempt's outcome counts. */
   end(ending: Ending): Promise<unknown>
-  /** Of an operation: waits for its steps that are under way. */
-  settle?(): Promise<unknown>
+  /** Of an operation. */
+  readonly attempt?: Attempt
 }
 
 /** What the plugin has seen of a request. */

@@ -172,6 +172,8 @@ class PostgresTransaction implements RowsWithin {
   #id = ''
   /** The same, or the savepoint in which the record was written. */
   #writer = ''
+  /** Of the row that is locked. */
+  #version = 0
 
   constructor(ask: Ask, sql: Statements, askOutside: Ask) {
     this.#ask = ask
@@ -179,13 +181,24 @@ class PostgresTransaction implements RowsWithin {
     this.#askOutside = askOutside
   }
 
+  async pin(): Promise<void> {
+    this.#id = String((await this.#ask(this.#sql.pin, []))[0]?.['id'])
+  }
+
   async lock(key: string, mode: 'share' | 'write'): Promise<Seen | undefined> {
     const [found] = await this.#ask(this.#sql[mode === 'share' ? 'share' : 'lock'], [key])
+    if (this.#id) await this.#assertOpen()
     if (!found) return this.#unseen()
     this.#id = String(found['id'])
     // Without a transaction each statement is one of its own, and has another number. A write finds out by itself.
-    if (mode === 'share' && !(await this.#ask(this.#sql.same, [this.#id]))[0]) throw notInTransaction()
-    return seen(found)
+    if (mode === 'share') await this.#assertOpen()
+    const there = seen(found)
+    this.#version = there.row?.version ?? 0
+    return there
+  }
+
+  async #assertOpen(): Promise<void> {
+    if (!(await this.#ask(this.#sql.same, [this.#id]))[0]) throw notInTransaction()
   }
 
   /** Nobody has the row; or this transaction sees the table as it was before the call. */
@@ -202,9 +215,10 @@ class PostgresTransaction implements RowsWithin {
   }
 
   async write(key: string, { version, body, purgeAtMs }: Row): Promise<void> {
-    const [written] = await this.#ask(this.#sql.write, [key, version, body, purgeSeconds(purgeAtMs), this.#id])
+    const [written] = await this.#ask(this.#sql.write, [key, version, body, purgeSeconds(purgeAtMs), this.#id, this.#version])
     if (!written) throw notInTransaction()
     this.#writer = String(written['writer'])
+    this.#version = version
   }
 
   async spoil(reason: string): Promise<void> {

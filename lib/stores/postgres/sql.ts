@@ -31,6 +31,7 @@ type Name =
   | 'update'
   | 'purge'
   | 'list'
+  | 'pin'
   | 'share'
   | 'lock'
   | 'write'
@@ -102,13 +103,15 @@ export function statements(name: string): Statements {
         SELECT * FROM ${table} WHERE key > $1 AND key LIKE $2 ORDER BY key LIMIT $3::int
       ) r ON true ORDER BY r.key`,
     // In a transaction of the caller's, whose number tells it from others.
+    pin: 'SELECT pg_current_xact_id()::text AS id',
     share: `${locked} FOR SHARE`,
     lock: `${locked} FOR UPDATE`,
     level: `SELECT current_setting('transaction_isolation') AS level`,
     // In a savepoint, the row's writer is that savepoint: a number after the transaction's, of which the row has the last 32 bits.
     write: `WITH done AS (
         UPDATE ${table} t SET version = $2::bigint, body = $3::text, purge_at = to_timestamp($4::float8)
-        WHERE key = $1 AND pg_current_xact_id()::text = $5::text RETURNING t.xmin::text::bigint - $5::text::bigint AS after
+        WHERE key = $1 AND version = $6::bigint AND pg_current_xact_id()::text = $5::text
+        RETURNING t.xmin::text::bigint - $5::text::bigint AS after
       ) SELECT ($5::text::bigint + (after & 4294967295))::text AS writer FROM done`,
     same: 'SELECT 1 AS same WHERE pg_current_xact_id()::text = $1::text',
     spoil: 'SELECT $1::text::int',

@@ -69,6 +69,8 @@ export interface Swapped extends Seen {
 
 /** What it throws is what the client has thrown: the caller's own retries must know it. Only `ending` throws as `Rows` do. */
 export interface RowsWithin {
+  /** Notes which transaction is open: `lock` then refuses another one, with `CONFIG_INVALID`. */
+  pin(): Promise<void>
   /**
    * Locks the row until the transaction ends: `share` against all writers, `write` for a write of our own. `undefined`: there is none.
    *

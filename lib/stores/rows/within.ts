@@ -19,19 +19,20 @@ export class RecordsWithin implements Within {
     this.#call = call
   }
 
-  async complete(key: RecordKey, completion: Promise<TokenCompletion>): Promise<{ readonly outcome: 'completed' } | Lost> {
-    const [seen, command] = await Promise.all([this.#rows.lock(key, 'write'), completion])
-    const { owner } = command
+  async complete(
+    { key, owner }: Pick<TokenCompletion, 'key' | 'owner'>,
+    completion: Promise<TokenCompletion>,
+  ): Promise<{ readonly outcome: 'completed' } | Lost> {
+    const seen = await this.#rows.lock(key, 'write')
     const found = recordOf(seen?.row, key)
-    if (seen && found) {
+    // Only for a write is the completion waited for: later, a refusal could spoil the connection's next transaction.
+    if (seen && found?.kind === 'once' && found.status === 'in-progress' && found.owner === owner) {
+      const command = await completion
       const { earliest, latest } = seen.now
-      const moment = { earliest, latest, seed: latest, sentAtMs: latest, resent: false }
-      const { record, reply } = transition(found, command, moment)
-      if (record && reply.outcome === 'completed') {
-        await this.#rows.write(key, rowOf(record))
-        this.#written = command
-        return { outcome: 'completed' }
-      }
+      const { record } = transition(found, command, { earliest, latest, seed: latest, sentAtMs: latest, resent: false })
+      await this.#rows.write(key, rowOf(record as AlonceRecord))
+      this.#written = command
+      return { outcome: 'completed' }
     }
     if (found?.kind !== 'once' || found.status !== 'completed' || found.owner !== owner) return this.#lost(key)
     // The caller repeats a transaction because the answer to its COMMIT was lost, and it was committed.
@@ -44,7 +45,9 @@ export class RecordsWithin implements Within {
   async guard(
     key: RecordKey,
     grant: { readonly owner: string; readonly fence: Fence },
+    turn?: Promise<void>,
   ): Promise<{ readonly outcome: 'held' } | Lost> {
+    if (turn !== undefined) await Promise.all([this.#rows.pin(), turn])
     const seen = await this.#rows.lock(key, 'share')
     return isHeldBy(recordOf(seen?.row, key), grant) ? { outcome: 'held' } : this.#lost(key)
   }

@@ -1,5 +1,13 @@
 import { randomBytes } from 'node:crypto'
-import { AlonceError, type Codec, type CrashedAttempt, type Operation, type Store, withIdempotency } from 'alonce'
+import {
+  AlonceError,
+  type Codec,
+  type CrashedAttempt,
+  currentOperation,
+  type Operation,
+  type Store,
+  withIdempotency,
+} from 'alonce'
 import { describe, expect, test } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, type Stage, stage, work } from '../idempotency/stage.ts'
@@ -20,6 +28,20 @@ const failing = (s: Stage, actor: Actor, use: (operation: Operation) => Promise<
   )
 
 describe.each(backends)('recovery points on $name', (backend) => {
+  test('I46 a step still finds its operation when the function has failed beside it, and is not taken again', async () => {
+    const s = await stage(backend)
+    const [a, provider] = [s.actor(), work()]
+    const charge = () => provider.run().then(() => currentOperation().attempt)
+    const first = withIdempotency(options(a), ({ checkpoint }) =>
+      Promise.all([checkpoint('charge', charge), Promise.reject(new Error('declined'))]),
+    ).catch(String)
+    await s.world.run(provider.begun)
+    await s.world.advance(100)
+    provider.finish('charged')
+    await s.world.run(first)
+    expect(await s.world.run(withIdempotency(options(a), ({ checkpoint }) => checkpoint('charge', charge)))).toBe(1)
+  })
+
   test('I51 a step within itself is refused before its first await, too', async () => {
     const s = await stage(backend)
     const call = withIdempotency(options(s.actor()), ({ checkpoint }) =>

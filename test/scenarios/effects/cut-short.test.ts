@@ -14,7 +14,7 @@ import {
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { idempotent, locked } from 'alonce/middy'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { sleep, systemRuntime } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
@@ -296,6 +296,30 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     }
     const order = fetchIdempotency(handler, { store: options.store, operation: 'order', timeoutMs: 500 })
     await s.world.run(outcome(order(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } }))))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+  })
+
+  test('I52 by a lock within a step: that step is not taken again', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const charge = vi.fn(() => withLock({ store: options.store, key: 'account', timeoutMs: 500 }, untilAborted))
+    await s.world.run(
+      outcome(
+        withIdempotency(options, ({ checkpoint }) => checkpoint('charge', charge).catch(() => checkpoint('charge', charge))),
+      ),
+    )
+    expect(charge).toHaveBeenCalledOnce()
+  })
+
+  test('I52 under middy, while a failed attempt waits for its steps, stays held', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), key: () => 'p1', onCrash: 'hold' } as const
+    const handler = middy()
+      .use(idempotent({ ...options, timeoutMs: 500 }))
+      .handler((_, { alonce: { operation } }) =>
+        Promise.all([...[...'abcde'].map((name) => operation.checkpoint(name, () => untilAborted(operation))), declined()]),
+      )
+    await s.world.run(outcome(handler({}, {} as never)))
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
   })
 

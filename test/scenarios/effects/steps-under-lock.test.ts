@@ -1,7 +1,7 @@
 import middy from '@middy/core'
 import { currentOperation, type Operation, tryAcquireLock, withIdempotency, withLock } from 'alonce'
 import { idempotent, locked } from 'alonce/middy'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import { type Backend, backends } from '../../support/backends.ts'
 import { type Actor, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
@@ -27,8 +27,13 @@ const chained: Wrap = async (a, body) =>
     .use(locked(account(a)))
     .handler((_, context) => body(context.alonce.operation))({}, {} as never)
 
+const answering: Wrap = async (a, body) => {
+  const error = await chained(a, (operation) => body(operation).catch(({ message }) => ({ message })))
+  throw error
+}
+
 describe.each(backends)('a lock within an operation, on $name', (backend) => {
-  test.each(Object.entries({ wrapped, twice, outerFails, chained }))(
+  test.each(Object.entries({ wrapped, twice, outerFails, chained, answering }))(
     'V1 is kept for a step that is under way when another fails: %s',
     async (_, wrap) => {
       const s = await stage(backend)
@@ -55,6 +60,55 @@ describe.each(backends)('a lock within an operation, on $name', (backend) => {
     first.finish('done')
     expect(await s.world.run(call)).toMatchObject({ error: { message: 'declined' } })
     expect(ran).toEqual(['within'])
+  })
+
+  test('V1 nor after it is given back, while the function still handles the failure', async () => {
+    const s = await stage(backend)
+    const [a, lookUp, debit] = [s.actor(), work(), vi.fn()]
+    const call = withIdempotency(base(a), async ({ checkpoint }) => {
+      let branch: Promise<unknown> = Promise.resolve()
+      const failing = withLock(account(a), () => {
+        branch = lookUp.run().then(() => checkpoint('debit', debit))
+        return declined()
+      })
+      await outcome(failing)
+      lookUp.finish('found')
+      return branch
+    })
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'LEASE_ENDED' } })
+    expect(debit).not.toHaveBeenCalled()
+  })
+
+  test('V1 nor under an inner lock that was still being taken', async () => {
+    const s = await stage(backend)
+    const [a, debit] = [s.actor(), vi.fn()]
+    const busy = await s.world.run(tryAcquireLock({ store: a.store, key: 'till' }))
+    const call = withIdempotency(base(a), async ({ checkpoint }) => {
+      let inner: Promise<unknown> = Promise.resolve()
+      const failing = withLock(account(a), () => {
+        inner = withLock({ store: a.store, key: 'till' }, () => checkpoint('debit', debit))
+        return declined()
+      })
+      await outcome(failing)
+      await busy?.release()
+      return inner
+    })
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'LEASE_ENDED' } })
+    expect(debit).not.toHaveBeenCalled()
+  })
+
+  test('refuses no step that a queue starts from its context after its success', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const call = withIdempotency(base(a), async ({ checkpoint }) => {
+      let next: Promise<string> | undefined
+      await withLock(account(a), () => {
+        next = sleep(a.client.timer, 100).then(() => checkpoint('next', () => 'paid'))
+        void checkpoint('slow', () => sleep(a.client.timer, 500))
+      })
+      return next
+    })
+    expect(await s.world.run(call)).toBe('paid')
   })
 
   test('does not wait for the step that it is taken in, and takes no later step for its own', async () => {

@@ -14,10 +14,10 @@ import { Idempotent } from 'alonce/decorators'
 import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { idempotent } from 'alonce/middy'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { innermost, outwards } from '../../../lib/lease/ended.ts'
 import { DAY_MS } from '../../../lib/records/time.ts'
 import { memoryStore } from '../../../lib/stores/memory.ts'
 import { backends } from '../../support/backends.ts'
+import { collectGarbage } from '../../support/garbage.ts'
 import { httpEvent } from '../http/entrances.ts'
 import { entrances, type Options, type Payment, wrappers } from './entrances.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, stage, work } from './stage.ts'
@@ -665,13 +665,20 @@ test('a codec without an id is refused: nothing that it writes could be read', (
   expect(() => makeIdempotent((_: Payment) => 1, { ...own(), codec })).toThrow(configInvalid('codec'))
 })
 
-test.each(['locks', 'operations'] as const)('a job that starts its next turn keeps few of the earlier %s', async (kind) => {
-  const store = memoryStore()
-  const { promise: last, resolve } = Promise.withResolvers<number>()
-  const turn = async (n: number): Promise<void> => {
-    const job = () => void (n < 100 ? setImmediate(turn, n + 1) : resolve(outwards(innermost(kind)).length))
-    await (kind === 'locks' ? withLock({ store, key: n }, job) : withIdempotency({ store, operation: 'poll', key: n }, job))
+test.each(['locks', 'operations'])('a job that plans its next turn keeps few of the earlier %s', async (kind) => {
+  const [store, handles] = [memoryStore(), [] as WeakRef<object>[]]
+  const { promise: kept, resolve } = Promise.withResolvers<number>()
+  const count = () => {
+    collectGarbage()
+    resolve(handles.filter((handle) => handle.deref()).length)
+  }
+  const turn = async (key: number): Promise<void> => {
+    const job = (handle: object) => {
+      handles.push(new WeakRef(handle))
+      setTimeout(key < 100 ? turn : count, 1, key + 1)
+    }
+    await (kind === 'locks' ? withLock({ store, key }, job) : withIdempotency({ store, operation: 'poll', key }, job))
   }
   await turn(0)
-  expect(await last).toBeLessThan(20)
+  expect(await kept).toBeLessThan(50)
 })

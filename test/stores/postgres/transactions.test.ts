@@ -463,6 +463,66 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     },
   )
 
+  test('I34 a query that is given as the result, without its await, is refused and does not run', async () => {
+    const p = payment()
+    const call = p.call(({ complete }) =>
+      database.begin((transaction) => {
+        class Query {
+          // biome-ignore lint/suspicious/noThenProperty: as the queries of Knex and Drizzle, which run for everybody who waits.
+          then = (resolve: (rows: unknown) => void) => p.pay(transaction).then(() => resolve([]))
+        }
+        return complete(new Query(), transaction)
+      }),
+    )
+    await expect(call).rejects.toMatchObject({ code: 'RESULT_NOT_SERIALIZABLE' })
+    expect(await p.paid()).toBe(0)
+  })
+
+  test.each(['guard', 'guard without a row', 'complete'])(
+    'V4 a late %s that has lost does not spoil the connection’s next transaction',
+    async (way) => {
+      const [p, client] = [payment(), new pg.Client(serverUrl('postgres'))]
+      await client.connect()
+      onTestFinished(() => client.end())
+      const { promise: isNext, resolve } = Promise.withResolvers<void>()
+      const execute: Store['execute'] = (command, ...rest) =>
+        command.type === 'lock.renew' ? isNext.then(() => store.execute(command, ...rest)) : store.execute(command, ...rest)
+      const bound = { now: store.now.bind(store), read: store.read.bind(store), within: store.within }
+      const lock = await acquireLock({ store: { ...store, ...bound, execute } as Store, key: p.key, onEvent: () => undefined })
+      const codec = { ...jsonCodec, id: 'slow', encode: () => isNext.then(() => Buffer.from('1')) }
+      const late = async (operation: Operation): Promise<void> => {
+        const decided = { owner: 'operator', reason: 'test' }
+        await store.execute({ type: 'lock.break', key: `lock/${p.key}` as never, fence: lock.fence, ...decided })
+        await store.execute({ type: 'once.forget', key: operation.key as never, fence: operation.fence, ...decided })
+        if (way === 'guard without a row') await pool.query(`DELETE FROM ${table} WHERE key = 'lock/${p.key}'`)
+        await client.query('BEGIN')
+        lock.renew().catch(() => undefined)
+        const refused = (way !== 'complete' ? lock.guard({ within: client }) : operation.complete(1, { within: client })).catch(
+          String,
+        )
+        for (const sql of ['SELECT 1', 'SELECT 1', 'SELECT 1', 'ROLLBACK; BEGIN']) await client.query(sql).catch(() => undefined)
+        await p.pay({ within: client, run: (sql) => client.query(sql) })
+        resolve()
+        await refused
+        await client.query('COMMIT')
+      }
+      await p.call(late, { codec }).catch(() => undefined)
+      expect(await p.paid()).toBe(1)
+    },
+  )
+
+  test('L26 guard: a second one does not wait for long for a renewal that waits for the first', async () => {
+    const lock = await acquireLock({ store, key: randomUUID() })
+    const renewal = await database.begin(async ({ within }) => {
+      await lock.guard({ within })
+      const renewed = lock.renew()
+      await lock.guard({ within })
+      return { renewed }
+    })
+    await expect(renewal.renewed).resolves.toBeUndefined()
+    await lock.release()
+  })
+
   test('L26 guard: a renewal that waits for the last transaction gets through before the next', async () => {
     const lock = await acquireLock({ store, key: randomUUID() })
     let renewal: Promise<string> | undefined
