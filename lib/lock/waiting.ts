@@ -6,9 +6,10 @@ import type { Fence, LockRecord } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
 import { sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
-import { backOffFurther, isStale, pauseOf, startBackOff } from './back-off.ts'
+import { backOffFurther, pauseOf, startBackOff } from './back-off.ts'
 import { isOwnGrant, LeasedLock, type LockGrant, track, untrack } from './lock.ts'
 import { newOwner, QueuePlace } from './queue-place.ts'
+import { RecordReader } from './record-reader.ts'
 import { codeOf, elapsedMs, type LockRequest, monotonic, report } from './request.ts'
 
 type Granted = Pick<LockGrant, 'fence' | 'expiresAtMs' | 'hint'> & Pick<Won, 'reason'>
@@ -215,7 +216,7 @@ class Contender {
     const record = await this.#readFresh()
     // No answer is no news: a lock that is known to be held is not taken for free.
     if (record === 'unknown') return known ? { held: known } : this.#write()
-    if (record?.holder?.owner === this.#owner) return this.#receive(record)
+    if (record?.holder?.owner === this.#owner) return this.#receive(record.fence, this.#place?.expectsFollowers(record))
     const inTheWay = this.#obstacleIn(record)
     this.#isBehindReaders = !isEmpty(record?.pool)
     if (!record || !inTheWay) return this.#write(this.#place && 'free')
@@ -254,6 +255,9 @@ class Contender {
       if (reply.outcome === 'queued') this.#place?.take(reply.place)
       if (reply.outcome === 'held' || reply.outcome === 'queued') return { held: reply }
       if (reply.outcome === 'acquired') {
+        // Shorter than we asked for: it was handed over while our request was on its way.
+        const isShort = this.#place && reply.expiresAtMs < this.#request.store.now(timing.startedAt).earliest + leaseMs
+        if (isShort) return this.#receive(reply.fence, true)
         const where = this.#request.share ? 'shared' : this.#place?.taken ? 'queue' : undefined
         return this.#grant({ hint: where, reason: reply.tookOver ? 'took-over' : undefined, ...reply }, leaseMs, timing)
       }
@@ -328,14 +332,13 @@ class Contender {
   }
 
   /** It was handed over to us for a moment, and is claimed for a whole lease before the code runs. */
-  async #receive(record: LockRecord): Promise<Acquisition> {
-    const { fence } = record
+  async #receive(fence: Fence, expectsFollowers: boolean | undefined): Promise<Acquisition> {
     const { store, key } = this.#request
     const timing = this.#startWrite()
     const leaseMs = this.#leaseMs(timing)
     const reply = await store.execute({ type: 'lock.renew', key, owner: this.#owner, fence, leaseMs }, this.#options(timing))
     if (reply.outcome === 'renewed') {
-      const hint = this.#place?.expectsFollowers(record) ? 'queue' : undefined
+      const hint = expectsFollowers ? 'queue' : undefined
       return this.#grant({ fence, expiresAtMs: reply.expiresAtMs, hint, reason: 'handed-over' }, leaseMs, timing)
     }
     if (reply.outcome === 'uncertain') await this.#takeBack()
@@ -359,40 +362,5 @@ class Contender {
     } catch (error) {
       report(this.#request, 'release-failed', codeOf(error))
     }
-  }
-}
-
-/** Reads the lock's record for a waiter, and keeps how long the answers take. */
-class RecordReader {
-  readonly #request: LockRequest
-  readonly #onRequest: () => void
-  #quickestMs = Number.POSITIVE_INFINITY
-  /** How long the last answer took. */
-  answerMs = 0
-
-  constructor(request: LockRequest, onRequest: () => void) {
-    this.#request = request
-    this.#onRequest = onRequest
-  }
-
-  /** `unknown`: the store did not answer. */
-  async read(): Promise<LockRecord | undefined | 'unknown'> {
-    const { store, key, limit } = this.#request
-    const sentAt = readClock(store.runtime.clock)
-    try {
-      const record = await store.read(key, { timeoutMs: limit.requestMs(sentAt), sentAt, onRequest: this.#onRequest })
-      return record?.kind === 'lock' ? record : undefined
-    } catch (error) {
-      if (isAlonceError(error, 'STORE_UNAVAILABLE')) return 'unknown'
-      throw error
-    } finally {
-      this.answerMs = elapsedMs(this.#request, sentAt.monotonic)
-      this.#quickestMs = Math.min(this.#quickestMs, this.answerMs)
-    }
-  }
-
-  /** Whether to read again before writing. */
-  get isStale(): boolean {
-    return isStale(this.answerMs, this.#quickestMs)
   }
 }

@@ -409,12 +409,14 @@ const bugs = {
       replace: '    this.#isPaused = false',
     },
   ],
-  'lock/waiting.ts': [
+  'lock/record-reader.ts': [
     {
       name: 'a waiter trusts a stale read',
       find: 'return isStale(this.answerMs, this.#quickestMs)',
       replace: 'return isStale(0, this.#quickestMs)',
     },
+  ],
+  'lock/waiting.ts': [
     {
       name: 'a waiter reads again after its deadline',
       find: "return this.#isOver() ? 'unknown' : this.#reader.read()",

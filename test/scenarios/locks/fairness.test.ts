@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { acquireLock, releaseAll, tryAcquireLock, withLock } from '../../../lib/index.ts'
 import { sleep } from '../../../lib/runtime.ts'
+import type { Store } from '../../../lib/stores/store.ts'
 import { type Backend, backends } from '../../support/backends.ts'
 import { distant, overriding } from './distant.ts'
 import { errorOf, LEASE_MS, names, type Process, SURELY_OVER_MS, setUp } from './setting.ts'
@@ -84,6 +85,20 @@ describe.each(backends)('fair locks, on $name', (backend) => {
     expect(names(b.events).filter((name) => name === 'renewed').length).toBeLessThanOrEqual(4)
     await world.run(lock.release())
     expect((await record('k'))?.holder).toBeUndefined()
+  })
+
+  test('L27 so does one who hears of the hand-over by its request for a place, which is sent again', async () => {
+    const { world, processAtWork } = await setUp(backend)
+    const [a, b] = [await processAtWork(), await processAtWork()]
+    const held = await world.run(acquireLock(fair(a)))
+    const execute: Store['execute'] = async (command, options) => {
+      const first = await b.store.execute(command, options)
+      if (first.outcome !== 'queued') return first
+      await held.release()
+      return b.store.execute(command, { ...options, resent: true })
+    }
+    const lock = await world.run(acquireLock({ ...fair(b), store: { ...b.store, execute } }))
+    expect(lock.remainingMs()).toBeGreaterThan(LEASE_MS * 0.8)
   })
 
   test.each([
