@@ -3,7 +3,7 @@ import { createRequire } from 'node:module'
 import { homedir, hostname, userInfo } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline/promises'
-import type { CliHost } from './host.ts'
+import { type CliHost, STATUS } from './host.ts'
 import { alonce } from './program.ts'
 
 /** The command `alonce`. Only this file of the library uses the process's environment, streams and signals. */
@@ -13,7 +13,7 @@ const manifest = createRequire(import.meta.url)('alonce/package.json') as { vers
 const host: CliHost = {
   env: process.env,
   // Ends when the reader of a pipe has gone, as in `alonce ls | head`. Without standard error, `alonce run` must continue.
-  out: output(stdout, () => process.exit()),
+  out: output(stdout, ({ code }) => (code === 'EPIPE' ? process.exit() : process.exit(STATUS.failed))),
   err: output(stderr, () => undefined),
   ask: stdin.isTTY && stderr.isTTY ? ask : undefined,
   user: `${userName()}@${hostname()}`,
@@ -29,7 +29,7 @@ const host: CliHost = {
   },
 }
 
-function output(stream: NodeJS.WriteStream, onClosed: () => void): CliHost['out'] {
+function output(stream: NodeJS.WriteStream, onClosed: (error: NodeJS.ErrnoException) => void): CliHost['out'] {
   stream.on('error', onClosed)
   return {
     write: (text) => stream.write(text),

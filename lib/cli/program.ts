@@ -42,7 +42,8 @@ function refuseBareCommand(program: Command, args: readonly string[], hasDashes:
   const options = [...program.options, ...(program.commands.find((command) => command.name() === 'run')?.options ?? [])]
   const isValue = (at: number): boolean => options.some(({ long, required }) => required && long === args[at - 1])
   const [name, lock, command] = args.filter((word, at) => !word.startsWith('-') && !isValue(at))
-  if (name === 'run' && (command !== undefined || (hasDashes && (lock === undefined || isValue(args.length)))))
+  const lacksValue = [...args, '--'].some((word, at) => isValue(at) && word.startsWith('--'))
+  if (name === 'run' && (command !== undefined || (hasDashes && (lock === undefined || lacksValue))))
     throw new UsageError('Put -- between the lock and the command: alonce run <lock> -- <command...>')
 }
 

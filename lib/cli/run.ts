@@ -77,7 +77,10 @@ async function acquire(session: Session, store: Store, { lock: lockName, options
     if (stopped !== undefined) return STATUS.signalled + SIGNAL_NUMBER[stopped]
     if (!isAlonceError(error, 'LOCK_HELD')) throw error
     session.refuse(error.code, heldText(error, lockName))
-    return options.onHeld === 'skip' ? STATUS.done : STATUS.held
+    // Held by the job around this one: wrapped twice, it would never run, and end with 0.
+    const { ALONCE_LOCK, ALONCE_FENCE } = session.host.env
+    const isOwn = ALONCE_LOCK === lockNameOf(lockName) && ALONCE_FENCE === String(error.fence)
+    return options.onHeld === 'skip' && !isOwn ? STATUS.done : STATUS.held
   } finally {
     removeListeners()
   }
@@ -103,7 +106,7 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   // Until the lock is released, a signal must not end this process: it goes to the command.
   const removeListeners = session.host.onSignals(STOP_SIGNALS, (signal) => child.stop(signal))
   // Ctrl-Z would stop the renewals, and not the command. So might a word about it, on a full pipe.
-  const allowSuspending = session.host.onSignals(['SIGTSTP', 'SIGTTIN'], () => undefined)
+  const allowSuspending = session.host.onSignals(['SIGTSTP', 'SIGTTIN', 'SIGTTOU'], () => undefined)
   // Two thirds of a lease are left when a renewal is due: one is for its retries, one for the command to stop.
   const lastGraceMs = Math.min(options.grace, (options.lease - CLOCK_SLACK_MS) / 3)
   const child = new Child({ command, args, env, graceMs: options.grace, lastGraceMs, runtime: store.runtime })
@@ -116,6 +119,7 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   const stopWatching = watchLease(lock, cutShort, { lastGraceMs, runtime: store.runtime })
   const status = await child.ended()
   stopWatching()
+  allowSuspending()
   // Only now: a write to a full pipe blocks this process, and nobody would stop the command.
   if (cutShortBy) session.refuse('LEASE_LOST', `${cutShortBy} The command was stopped.`)
   if (status === STATUS.notFound) session.refuse('USAGE', `The command ${command} was not found.`)
@@ -123,7 +127,6 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   const lost = cutShortBy !== undefined || wasLost(lock)
   await release(session, lock)
   removeListeners()
-  allowSuspending()
   return lost ? STATUS.lost : status
 }
 

@@ -149,6 +149,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect((await cli.run('run', 'job', '--', 'true')).status).toBe(3)
     running.signal('SIGTSTP')
     running.signal('SIGTTIN')
+    running.signal('SIGTTOU')
     expect((await cli.run('run', 'job', '--', 'true')).status).toBe(3)
     running.signal('SIGTERM')
     // A word about it could meet a full pipe, and stop the renewals.

@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -16,7 +17,7 @@ import { openStore } from '../../lib/stores/url.ts'
 import { startRedis } from '../../scripts/servers.ts'
 import { embedded } from '../server/running.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
-import { until } from './command-line.ts'
+import { program, until } from './command-line.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'alonce-stores-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
@@ -169,11 +170,22 @@ test.each([[['true', '-h']], [['true', '--version']], [['true', '--label', 'x']]
 test('alonce run takes no command for a lock that was left out, and no empty variable for a lock of this machine', async () => {
   expect(await type({}, 'run', '--', 'nice', 'true')).toMatchObject({ status: 2 })
   expect(await type({}, 'run', 'nightly', '--label', '--', 'true', '-h')).toMatchObject({ status: 2 })
+  expect(await type({}, 'run', 'nightly', '--label', '--json', '--', 'true', '-h')).toMatchObject({ status: 2 })
   for (const env of [{ ALONCE_URL: '' }, { ALONCE_TABLE: '' }])
     expect(await type(env, 'run', 'nightly', '--', 'true')).toMatchObject({
       status: 2,
       err: expect.stringContaining('ALONCE_URL'),
     })
+})
+
+test('L28 alonce run does not skip for a lock that the job around it holds', async () => {
+  const ALONCE_URL = STORES.sqlite.url()
+  const store = await openStore(ALONCE_URL)
+  onTestFinished(() => store.close())
+  await using lock = await acquireLock({ store, key: 'nightly' })
+  const run = (fence: number) =>
+    type({ ALONCE_URL, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(fence) }, 'run', 'nightly', '--on-held', 'skip', '--', 'true')
+  expect([await run(lock.fence), await run(lock.fence - 1)]).toMatchObject([{ status: 3 }, { status: 0 }])
 })
 
 test('alonce run gives its help, and releases the lock of a command that can’t be started', async () => {
@@ -271,3 +283,12 @@ describe('doctor finds what is wrong', () => {
     })
   })
 })
+
+// Needs /dev/full.
+test.skipIf(!existsSync('/dev/full'))(
+  'output that can’t be written is a failure: a monitor would see no stuck operation',
+  async () => {
+    const script = '"$0" "$1" --version > /dev/full'
+    expect(spawnSync('sh', ['-c', script, process.execPath, await program()]).status).toBe(1)
+  },
+)

@@ -39,13 +39,14 @@ export function recovered(marks: Marks, { timeMs, wallMs }: Recovery): Marks {
  * count against what an operation keeps, nor to the age of a crashed attempt.
  */
 export function keptLonger(record: OnceRecord, leapMs: number): OnceRecord {
-  const { retainUntilMs, purgeAtMs, expiresAtMs, crashed } = record
+  const { retainUntilMs, purgeAtMs, expiresAtMs, sinceMs, crashed } = record
   const later = (ms: number | undefined): number | undefined => ms && ms + leapMs
   return {
     ...record,
     retainUntilMs: later(retainUntilMs),
     purgeAtMs: later(purgeAtMs),
     expiresAtMs: later(expiresAtMs),
+    sinceMs: later(sinceMs),
     crashed: crashed && { ...crashed, expiresAtMs: later(crashed.expiresAtMs) },
   }
 }

@@ -116,5 +116,6 @@ test.each([0, 1])('I59 nor does that leap count to the age of a crashed attempt,
   const wallMs = original.timeMs + DAY_MS
   original.machine.recover({ timeMs: wallMs, wallMs })
   original.timeMs = wallMs + 60_000
+  expect(original.read(ONCE)).toMatchObject({ sinceMs: asked ? wallMs : wallMs - 11_000 })
   expect(original.send(begin('c', { reconcile: true }))).toMatchObject({ crashed: { expiresAtMs: wallMs - 1000 } })
 })
