@@ -99,7 +99,8 @@ const hasRunBut = (why: string): AlonceError =>
   new AlonceError('CONFIG_INVALID', `The function has run, and ${why}`, { option: 'fn', maybeApplied: true })
 
 export function refuseGenerator(value: unknown): void {
-  if (isGeneratorObject(value)) throw hasRunBut(RUNS_LATE)
+  const isLazy = isGeneratorObject(value) || readable(() => Object(value)[Symbol.toStringTag]) === 'Iterator Helper'
+  if (isLazy) throw hasRunBut(RUNS_LATE)
 }
 
 export const hasRun = (error: unknown): boolean => isAlonceError(error, 'CONFIG_INVALID') && !!error.maybeApplied

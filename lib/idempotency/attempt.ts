@@ -2,7 +2,7 @@ import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { answered, askHook } from '../events.ts'
 import { hasCut, runsAround } from '../lease/around.ts'
-import { CUT_SHORT, comesOfAbort, type LeaseSignal } from '../lease/ended.ts'
+import { CUT_SHORT, comesOfAbort, IDLE, type LeaseSignal } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
@@ -58,6 +58,11 @@ export class Attempt {
     return this.#checkpoints
   }
 
+  /** See `Checkpoints.idle`. */
+  idle(): Promise<void> | undefined {
+    return this.#checkpoints?.idle()
+  }
+
   /** See `Operation.transact`. */
   async transact<R>(items: readonly TransactItem[], result: R): Promise<R> {
     const { lease } = this.claim
@@ -66,7 +71,9 @@ export class Attempt {
   }
 
   /** See `Operation.complete`. `kept`: what is stored instead, where an entrance has yet to make that. */
-  completeWithin<R>(transaction: object, result: R, kept?: Promise<unknown>): Promise<R> {
+  async completeWithin<R>(transaction: object, result: R, kept?: Promise<unknown>): Promise<R> {
+    // Its function has given up, and the connection may be another's by now.
+    if (this.#ended) throw this.claim.lease.endedError()
     // In a box: a query of an ORM would run if anybody waited for it.
     const boxed = kept?.then((value) => ({ value })) ?? Promise.resolve({ value: result })
     return this.#completedBy(completeWithin(this.claim, transaction, boxed), result)
@@ -357,6 +364,7 @@ class Handle implements OwnedOperation {
   readonly complete: OwnedOperation['complete']
   readonly [LEASE]: Claim['lease']
   readonly [CUT_SHORT]: () => void
+  readonly [IDLE]: Attempt['idle']
 
   constructor(attempt: Attempt) {
     const { call, started, lease, owner } = attempt.claim
@@ -373,7 +381,9 @@ class Handle implements OwnedOperation {
     this[LEASE] = lease
     this[CUT_SHORT] = () => {
       attempt.isCutShort = true
+      call.outer?.[CUT_SHORT]?.()
     }
+    this[IDLE] = () => attempt.idle()
     Object.defineProperty(this, 'signal', SIGNAL)
   }
 

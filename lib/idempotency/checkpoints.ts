@@ -2,11 +2,11 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { checkOnce, hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { hasCut, leasesAround } from '../lease/around.ts'
-import { comesOfAbort, innermost } from '../lease/ended.ts'
+import { comesOfAbort, innermost, noteEnd, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { StoredResult } from '../records/record.ts'
 import type { Claim } from './claim.ts'
-import { checkedName, type OwnedOperation, runWithin } from './operation.ts'
+import { checkedName } from './operation.ts'
 import { jsonCodec, recall, storedValue } from './result-encoding.ts'
 
 /** Refused duplicates cost by the record's size. */
@@ -22,7 +22,6 @@ const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
 /** What the steps need of their attempt. */
 interface Host {
   readonly claim: Claim
-  readonly handle: OwnedOperation
   mustStayHeld(): boolean
 }
 
@@ -36,6 +35,8 @@ export class Checkpoints {
   readonly #stored: Map<string, string>
   /** What this attempt is running, or has run and could not store. */
   readonly #own = new Map<string, Promise<unknown>>()
+  /** Each resolves when its step has ended, or the lease. */
+  readonly #underWay = new Set<Promise<unknown>>()
   /** What the store has not taken. */
   readonly #unsent = new Map<string, string>()
   /** `closing`: only within a step may another begin. */
@@ -52,9 +53,9 @@ export class Checkpoints {
     return this.#unknown.size > 0
   }
 
-  /** A step is under way, or has ended without an outcome. */
-  get isBusy(): boolean {
-    return this.#own.size > 0
+  /** Resolves when no step is under way; `undefined`: none is. */
+  idle(): Promise<void> | undefined {
+    return this.#underWay.size > 0 ? Promise.all(this.#underWay).then(() => this.idle()) : undefined
   }
 
   /** See `Operation.checkpoint`. */
@@ -76,13 +77,21 @@ export class Checkpoints {
     lease.assertHeld() // after a pause, the timer that ends the lease may not have fired yet
     if (this.#stored.size + this.#own.size >= MAX_CHECKPOINTS) throw tooMany()
     const underLock = innermost('locks')?.steps
-    underLock?.admit(call.key, outer)
+    underLock?.admit(owner, outer)
     // It is known before it begins: its first line may take a step.
     const { promise: run, resolve } = Promise.withResolvers<Awaited<T>>()
     this.#own.set(name, run)
     // What has failed for certain may be tried again in this attempt.
     const ended = run.catch((error) => hasRun(error) || (call.plan.hold && this.#unknown.has(name)) || this.#own.delete(name))
-    underLock?.add(call.key, id, Promise.race([over, ended]))
+    const step: Promise<unknown> = Promise.race([over, ended]).then(() => this.#underWay.delete(step))
+    this.#underWay.add(step)
+    underLock?.add(owner, id, step)
+    // It may begin in the moment between its function's failure and `settle`.
+    const current = innermost('operations')
+    if (current?.isOver && current.operation?.owner === owner) {
+      current.isOver = false
+      noteEnd(current, step)
+    }
     resolve(surrounding.run([...outer, id], () => this.#run(name, fn)))
     return run
   }
@@ -90,12 +99,12 @@ export class Checkpoints {
   /** Lets no other step begin, waits for those under way, and sends what is unsent. `false`: another attempt might repeat one. */
   async settle(): Promise<boolean> {
     this.#state = 'closing'
-    // A map's iterator also comes to the steps that begin within these meanwhile.
-    for (const step of this.#own.values()) await Promise.race([this.#claim.over, step]).catch(() => undefined)
+    // A set's iterator also comes to the steps that begin within these meanwhile.
+    for (const step of this.#underWay) await step
     this.#state = 'closed'
     if (this.isCutShort) this.#claim.lease.cutShort()
     await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))
-    return this.#own.size === 0 || (this.#unsent.size === 0 && this.#claim.lease.end === undefined)
+    return this.#unsent.size === 0 && (this.#own.size === 0 || this.#claim.lease.end === undefined)
   }
 
   /** What earlier attempts have left, as values. */
@@ -113,10 +122,8 @@ export class Checkpoints {
 
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
     const around = leasesAround()
-    const { call, lease, owner } = this.#claim
-    const current = innermost('operations')?.operation as OwnedOperation | undefined
-    // A run of its own: the function may end first, and the step still has to find its operation. An entrance may have its own handle.
-    const value = await runWithin(current?.owner === owner ? current : this.#host.handle, fn).catch((error) => {
+    const { call, lease } = this.#claim
+    const value = await resultOf(fn).catch((error) => {
       const isCut = lease.hasCut || around.some(hasCut) || readable(() => comesOfAbort(error))
       if (isCut || this.#host.mustStayHeld() || (call.plan.hold && call.plan.onError(error) === 'hold')) this.#unknown.add(name)
       throw error

@@ -87,6 +87,7 @@ export class Claim {
       key,
       fence,
       leaseMs,
+      operation: call.outer,
       limit: call.limit.within(timeoutMs, answeredAt),
       renew: (ms: number, options: SendOptions) => store.execute({ type: 'once.extend', key, owner, leaseMs: ms }, options),
       report: (event: LeaseEvent, details: Details) => this.report(EVENT[event], details),

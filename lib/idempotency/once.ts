@@ -75,6 +75,8 @@ export async function runOnce<R>(plan: Plan, input: CallInput, fn: (operation: O
 export interface CallInput {
   /** What key, scope and fingerprint are computed from. Read before the first `await`, and never again. */
   readonly args: readonly unknown[]
+  /** What else the function gets: a signal may be among it. */
+  readonly rest?: readonly unknown[]
   /** Lambda's, or whatever else the host gives. Default: recognised among the arguments. */
   readonly context?: object | undefined
 }
@@ -112,7 +114,7 @@ async function started(attempt: Attempt): Promise<CallDecision> {
 }
 
 /** Fixes what identifies the call. `undefined`: it has no key, and runs unprotected. */
-function identify(plan: Plan, { args, context: given }: CallInput): Call | undefined {
+function identify(plan: Plan, { args, rest = [], context: given }: CallInput): Call | undefined {
   const context = findContext(given ? [given] : args)
   const startedAt = readClock(plan.store.runtime.clock)
   let key: Call['key'] | undefined
@@ -130,7 +132,7 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
       traceparent,
       outer: exposedIn(given ?? context),
       around: leasesAround(given ?? context),
-      signals: plan.hold ? signalsAmong([...args, plan]) : [],
+      signals: plan.hold ? signalsAmong([...args, ...rest, plan]) : [],
       startedAt,
       limit,
       report: reporter(plan, key, label),

@@ -1,6 +1,16 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { AlonceError } from '../errors.ts'
-import { innermost, type LeaseSignal, noteEnd, outwards, type Run, resultOf, trimmed } from '../lease/ended.ts'
+import {
+  type CUT_SHORT,
+  innermost,
+  type LeaseSignal,
+  noteEnd,
+  outwards,
+  type Run,
+  resultOf,
+  type Signalling,
+  trimmed,
+} from '../lease/ended.ts'
 import type { InProgress } from '../records/command.ts'
 import { escapePart } from '../records/key.ts'
 import type { Fence, RecordKey } from '../records/record.ts'
@@ -78,7 +88,7 @@ export interface Operation {
 }
 
 /** As Alonce sees it. */
-export interface OwnedOperation extends Operation {
+export interface OwnedOperation extends Operation, Pick<Signalling, typeof CUT_SHORT> {
   /** Of the record, which is the same by whatever store object it is asked for. None when the run is unprotected. */
   readonly owner?: string | undefined
 }

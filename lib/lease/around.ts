@@ -22,7 +22,7 @@ export function leasesAround(context?: object): readonly Signalling[] {
 export const signalsAmong = (args: readonly unknown[]): readonly AbortSignal[] =>
   args
     .flatMap((given) => [given, ...['signal', 'abortSignal'].map((name) => readable(() => Object(given)[name]))])
-    .filter((one) => one instanceof AbortSignal)
+    .filter((one) => readable(() => one instanceof AbortSignal))
 
 export const hasCut = (handle: Signalling | undefined): boolean => handle?.hasCut === true
 

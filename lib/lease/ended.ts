@@ -131,22 +131,27 @@ export interface Run {
   readonly operation?: Signalling
 }
 
-/** What a lock is told of the checkpoints under it. `key`: of their operation. */
+/** What a lock is told of the checkpoints under it. `owner`: of their attempt. */
 export interface LockSteps {
-  /** The lock's function has not ended. */
+  /** Its function or its steps are still at work. */
   readonly isOpen: boolean
   /** `within`: the ids of the steps around the new one. @throws LeaseEndedError when the lock's function has failed */
-  admit(key: string, within: readonly string[]): void
+  admit(owner: string, within: readonly string[]): void
   /** `ended` never rejects. */
-  add(key: string, id: string, ended: Promise<unknown>): void
+  add(owner: string, id: string, ended: Promise<unknown>): void
 }
 
 /** Of an operation's handle: tells it that a lease within it has ended before its time. */
 export const CUT_SHORT: unique symbol = Symbol.for('alonce.cut') as never
 
+/** Of an operation's handle: resolves when its steps have ended. `undefined`: none is under way. */
+export const IDLE: unique symbol = Symbol.for('alonce.idle') as never
+
 export interface Signalling {
   /** Of an operation. */
   readonly key?: string
+  readonly owner?: string | undefined
+  readonly [IDLE]?: () => Promise<void> | undefined
   readonly signal: LeaseSignal
   /** Its end may have stopped other work in the middle. */
   readonly hasCut?: boolean
@@ -178,9 +183,12 @@ export function trimmed<R extends Run>(from: R | undefined): R | undefined {
 
 export const isEarly = (end: LeaseEnd): boolean => end !== 'released' && end !== 'finished'
 
+/** A step may outlive its function, as in a `Promise.all`, and still has to find its operation. */
 export function noteEnd(run: Run, result: Promise<unknown>): void {
   const end = (value?: unknown): void => {
-    run.isOver = !isStillRead(value)
+    const idle = run.operation?.[IDLE]?.()
+    if (idle === undefined) run.isOver = !isStillRead(value)
+    else void idle.then(() => end(value))
   }
   result.then(end, () => end())
 }

@@ -28,7 +28,7 @@ export interface Held extends LeaseSubject {
   readonly leaseMs: number
   readonly limit: TimeLimit
   /** The one that a middleware has begun around it. */
-  readonly operation?: Run['operation']
+  readonly operation?: Run['operation'] | undefined
   renew(leaseMs: number, options: SendOptions): Promise<Renewal>
   report(event: LeaseEvent, details: LeaseEventDetails): void
   /** Called once, before the signal aborts. */
@@ -214,6 +214,8 @@ export class Lease {
   /** No timer is left, and the signal aborts. The first end counts. */
   finish(end: LeaseEnd): void {
     if (this.#end) return
+    // Steps that a failed attempt waits for must hear of it.
+    if (isEarly(end) && !this.#isPaused) this.#isSilent = false
     this.pause()
     this.#end = end
     if (end === 'expired') this.#reportLoss(end)

@@ -205,15 +205,17 @@ export class LeasedLock implements HeldLock {
   async #guardWithin(transaction: object): Promise<void> {
     const { store, key } = this.#request
     if (!store.within) throw this.#unable()
+    // Its function has given up, and the connection may be another's by now.
+    if (this.#lease.end === 'released') throw this.#lease.endedError()
     const { outcome } = await store.within(transaction).guard(key, this.#grant, this.#afterRenewal())
     if (outcome === 'lost') throw this.#lease.lose(outcome)
   }
 
   /** Between guarded transactions in a row, a renewal would never find the record free. Not for long: it may be waiting for this one. */
   #afterRenewal(): Promise<void> | undefined {
-    const { store, leaseMs } = this.#request
+    const { store } = this.#request
     const ended = this.#lease.renewal?.catch(() => undefined)
-    return ended && Promise.race([ended, sleep(store.runtime.timer, Math.min(MAX_GIVE_WAY_MS, leaseMs / 20))])
+    return ended && Promise.race([ended, sleep(store.runtime.timer, Math.min(MAX_GIVE_WAY_MS, this.remainingMs() / 3))])
   }
 
   #unable(): AlonceError {

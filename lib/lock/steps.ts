@@ -10,13 +10,12 @@ interface Named {
  * first failure. Its operation then waits for them, and so must the lock: they would go on without it.
  */
 export class Steps implements LockSteps {
-  isOpen = true
   readonly #lock: Named
   readonly #around: readonly Signalling[]
   /** Of the lock around this one. */
   #outer: LockSteps | undefined
-  /** Until the lock is given back. */
-  #underWay: Map<string, Promise<unknown>> | undefined = new Map()
+  /** With their ids, until the lock is given back. */
+  #underWay: Map<Promise<unknown>, string> | undefined = new Map()
   #hasFailed = false
 
   constructor(lock: Named, around: readonly Signalling[], outer: LockSteps | undefined) {
@@ -25,38 +24,43 @@ export class Steps implements LockSteps {
     this.#outer = outer
   }
 
+  get isOpen(): boolean {
+    return this.#underWay !== undefined
+  }
+
   /** After a success none is refused: a queue may start the next job from this context. */
-  admit(key: string, within: readonly string[]): void {
-    if (!this.#isOf(key)) return
-    if (this.#hasFailed && !within.some((id) => this.#underWay?.has(id))) {
+  admit(owner: string, within: readonly string[]): void {
+    if (!this.#isOf(owner)) return
+    if (this.#hasFailed && ![...(this.#underWay?.values() ?? [])].some((id) => within.includes(id))) {
       const { name, fence } = this.#lock
       throw new LeaseEndedError('released', { title: `The lock "${name}"`, key: name, fence })
     }
-    this.#outer?.admit(key, within)
+    this.#outer?.admit(owner, within)
   }
 
-  add(key: string, id: string, ended: Promise<unknown>): void {
-    if (!this.#isOf(key)) return
-    // A step that has failed may be taken again: to the end of the line with it.
-    this.#underWay?.delete(id)
-    this.#underWay?.set(id, ended)
-    this.#outer?.add(key, id, ended)
+  add(owner: string, id: string, ended: Promise<unknown>): void {
+    if (!this.#isOf(owner)) return
+    this.#underWay?.set(ended, id)
+    void ended.then(() => this.#underWay?.delete(ended))
+    this.#outer?.add(owner, id, ended)
   }
 
   /** Comes to what the lock's function comes to, when the steps under way have ended too. */
   async after<R>(returned: Promise<R>): Promise<R> {
-    await returned.catch(() => {
-      this.#hasFailed = true
-    })
-    this.isOpen = false
+    const hasFailed = await returned.then(
+      () => false,
+      () => true,
+    )
+    // A function that leaves a step behind has caught a failure, as a rule.
+    this.#hasFailed = hasFailed || Boolean(this.#underWay?.size)
     // A map's iterator also comes to what is added meanwhile.
-    for (const ended of this.#underWay?.values() ?? []) await ended
+    for (const ended of this.#underWay?.keys() ?? []) await ended
     this.#underWay = undefined
     this.#outer = undefined
     return returned
   }
 
-  #isOf(key: string): boolean {
-    return this.#around.some((handle) => handle.key === key)
+  #isOf(owner: string): boolean {
+    return this.#around.some((handle) => handle.key !== undefined && handle.owner === owner)
   }
 }

@@ -593,3 +593,21 @@ test('a body with a member "pipe" is no stream', async () => {
   const pay = httpIdempotency(async () => ({ statusCode: 201, body: { pipe: 'steel' } }), options())
   expect(await pay(httpEvent(sent), context)).toMatchObject({ statusCode: 201 })
 })
+
+test('I52 a step that a failed request waits for hears that its time is over', async () => {
+  const world = new World()
+  const client = world.client()
+  let isAborted: boolean | undefined
+  const answer = (): Response => {
+    const { signal, checkpoint } = currentOperation()
+    checkpoint('charge', async () => {
+      await sleep(client.timer, 5000)
+      isAborted = signal.aborted
+    }).catch(() => undefined)
+    return new Response(null, { status: 500 })
+  }
+  const options = { store: memoryStore({ runtime: client }), operation: 'pay', timeoutMs: 1000, onEvent: () => undefined }
+  await world.run(fetchIdempotency(answer, options)(post()))
+  await world.advance(5000)
+  expect(isAborted).toBe(true)
+})

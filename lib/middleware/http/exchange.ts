@@ -1,11 +1,9 @@
-import { readable } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
 import { beginOperation } from '../../idempotency/once.ts'
 import { type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan, Reconcile } from '../../idempotency/options.ts'
-import { signalsAmong } from '../../lease/around.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
 import { escapePart } from '../../records/key.ts'
@@ -50,7 +48,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, rest
   }
   let begun: CallDecision
   try {
-    begun = await beginOperation(finding(planFor(settings, asked), answers), { args: [asked.original], context })
+    begun = await beginOperation(finding(planFor(settings, asked), answers), { args: [asked.original], rest, context })
   } catch (error) {
     return refuse(error)
   }
@@ -62,7 +60,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, rest
     case 'unprotected':
       return await runWithin(begun.handle, run)
     case 'run':
-      return finish(begun.attempt, { answers, rest, run, refuse, settings })
+      return finish(begun.attempt, { answers, run, refuse, settings })
   }
 }
 
@@ -89,12 +87,12 @@ async function keptOf<A>(value: unknown, answers: Answers<A>, source: 'onCrash' 
   return keeping.kept
 }
 
-interface Finish<A> extends Pick<Exchange<A>, 'answers' | 'rest' | 'run'> {
+interface Finish<A> extends Pick<Exchange<A>, 'answers' | 'run'> {
   readonly refuse: (error: unknown) => A
   readonly settings: HttpSettings
 }
 
-async function finish<A>(attempt: Attempt, { answers, rest, run, refuse, settings }: Finish<A>): Promise<A> {
+async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: Finish<A>): Promise<A> {
   /** What the handler has given to `transact` or `complete`. If that was written, it is the answer, whatever the handler returns. */
   let offered: { readonly answer: A; readonly kept: unknown } | undefined
   let reading: Promise<unknown> | undefined
@@ -116,9 +114,7 @@ async function finish<A>(attempt: Attempt, { answers, rest, run, refuse, setting
   }
   // Its body is read within the operation: the work may go on in there.
   const respond = async (): Promise<Judged & { readonly answer: A }> => {
-    const answer = await resultOf(run).finally(() => {
-      if (readable(() => signalsAmong(rest).some(({ aborted }) => aborted))) attempt.isCutShort = true
-    })
+    const answer = await resultOf(run)
     return { answer, ...(await judged<A>(answer, answers, settings)) }
   }
   const { answer, kept, policy, isStream } = await runWithin(withWriting(attempt.handle, writing), respond).catch(
@@ -165,7 +161,8 @@ interface Judged {
 async function judged<A>(answer: A, answers: Answers<A>, { stores, plan }: HttpSettings): Promise<Judged> {
   try {
     const status = answers.status(answer)
-    if (!(status >= 100 && status <= 599)) return { kept: answer, policy: 'unstorable' }
+    // It may be a failure with an error's code for its status, or a success.
+    if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
     if (!stores(status)) return { kept: answer, policy: NOT_LET_IN.has(status) ? 'retry' : plan.onFailure }
     const keeping = await answers.keep(answer)
     return keeping === 'streams' ? { kept: answer, policy: 'unstorable', isStream: true } : { ...keeping, policy: 'store' }

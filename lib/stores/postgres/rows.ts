@@ -186,8 +186,8 @@ class PostgresTransaction implements RowsWithin {
   }
 
   async lock(key: string, mode: 'share' | 'write'): Promise<Seen | undefined> {
-    const [found] = await this.#ask(this.#sql[mode === 'share' ? 'share' : 'lock'], [key])
-    if (this.#id) await this.#assertOpen()
+    const [found] = await this.#ask(this.#sql[mode === 'share' ? 'share' : 'lock'], [key, this.#id])
+    if (!found && this.#id) await this.#assertOpen()
     if (!found) return this.#unseen()
     this.#id = String(found['id'])
     // Without a transaction each statement is one of its own, and has another number. A write finds out by itself.

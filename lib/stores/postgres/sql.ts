@@ -78,7 +78,8 @@ export function statements(name: string): Statements {
   const row = `(SELECT CASE WHEN octet_length(r.body) > ${LARGE_BODY} THEN '${LARGE}' ELSE ${ROW} END FROM ${table} r WHERE r.key = $1)`
   const isInTime = `${NOW_MS} <= $5::bigint`
   const outcome = answer('EXISTS (SELECT FROM done)', row)
-  const locked = `SELECT ${SEEN}, pg_current_xact_id()::text AS id FROM ${table} r WHERE r.key = $1`
+  const locked = `SELECT ${SEEN}, pg_current_xact_id()::text AS id FROM ${table} r
+    WHERE r.key = $1 AND $2::text IN ('', pg_current_xact_id()::text)`
   const batches: { [kind in Write]: string[] } = { insert: [], update: [] }
   return {
     batch: (kind, count) => (batches[kind][count] ??= batch(table, kind, count)),

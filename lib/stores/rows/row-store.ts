@@ -1,14 +1,14 @@
 import { isAlonceError } from '../../errors.ts'
-import type { Command, CommandType, Reply, ReplyTo, SendOptions, Transitioned } from '../../records/command.ts'
+import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
-import type { ClockReading, Interval, Moment } from '../../records/time.ts'
-import { transition } from '../../records/transition.ts'
+import type { ClockReading, Interval } from '../../records/time.ts'
 import { backOffMs, type Runtime } from '../../runtime.ts'
 import { type CallOptions, callSettings } from '../call-options.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
 import { Activity } from './activity.ts'
 import { type Connection, RowsCall } from './call.ts'
+import { decide } from './decide.ts'
 import { type Asker, hasEndedLease, LastSeen } from './last-seen.ts'
 import { Line } from './line.ts'
 import { recordOf, rowOf } from './record-text.ts'
@@ -51,17 +51,6 @@ interface Known {
 function afterFailure(known: Known | undefined, { type }: Command, error: unknown): Known | undefined {
   const mustLook = OPENING.has(type) && isAlonceError(error) && error.maybeApplied === false
   return known && !mustLook ? { ...known, isFresh: false } : undefined
-}
-
-/**
- * The rules, with the time as the version. A failover may lose the last writes: counted one by one, their versions would come again
- * for other records, and a process that remembers one would write over those.
- */
-function decide(before: AlonceRecord | undefined, command: Command, moment: Moment): Transitioned {
-  const decided = transition(before, command, moment)
-  const { record, reply } = decided
-  const version = Math.floor(moment.latest)
-  return record && record !== before && record.version < version ? { record: { ...record, version }, reply } : decided
 }
 
 class RowStore implements Store {

@@ -1,9 +1,9 @@
 import { AlonceError } from '../../errors.ts'
 import type { Command, Lost, Replies } from '../../records/command.ts'
 import type { AlonceRecord, Fence, RecordKey } from '../../records/record.ts'
-import { transition } from '../../records/transition.ts'
 import type { TokenCompletion, Within } from '../transaction.ts'
 import type { RowsCall } from './call.ts'
+import { decide } from './decide.ts'
 import { recordOf, rowOf } from './record-text.ts'
 import type { RowsWithin } from './rows.ts'
 
@@ -29,7 +29,7 @@ export class RecordsWithin implements Within {
     if (seen && found?.kind === 'once' && found.status === 'in-progress' && found.owner === owner) {
       const command = await completion
       const { earliest, latest } = seen.now
-      const { record } = transition(found, command, { earliest, latest, seed: latest, sentAtMs: latest, resent: false })
+      const { record } = decide(found, command, { earliest, latest, seed: latest, sentAtMs: latest, resent: false })
       await this.#rows.write(key, rowOf(record as AlonceRecord))
       this.#written = command
       return { outcome: 'completed' }

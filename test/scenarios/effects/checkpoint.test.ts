@@ -28,6 +28,23 @@ const failing = (s: Stage, actor: Actor, use: (operation: Operation) => Promise<
   )
 
 describe.each(backends)('recovery points on $name', (backend) => {
+  test('a step changes nothing of which operation is current, within it or after it', async () => {
+    const s = await stage(backend)
+    const [a, { promise: taken, resolve }] = [s.actor(), Promise.withResolvers<void>()]
+    const call = withIdempotency(options(a), ({ checkpoint }) =>
+      withIdempotency({ ...options(a), key: 'item' }, async () => {
+        let later: Promise<string> | undefined
+        const within = await checkpoint('pay', () => {
+          later = taken.then(() => currentOperation().key)
+          return currentOperation().key
+        })
+        resolve()
+        return [within, await later]
+      }),
+    )
+    expect(await s.world.run(call)).toEqual([keyOf('ship', 'item'), keyOf('ship', 'item')])
+  })
+
   test('I46 a step still finds its operation when the function has failed beside it, and is not taken again', async () => {
     const s = await stage(backend)
     const [a, provider] = [s.actor(), work()]

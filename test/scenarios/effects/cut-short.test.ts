@@ -323,6 +323,26 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
   })
 
+  test.each(['operation', 'lock'])(
+    'I52 under middy, by an operation that has its context, or the lock of one: %s',
+    async (kind) => {
+      const s = await stage(backend)
+      const options = { ...base(s.actor()), key: () => 'p1', onCrash: 'hold' } as const
+      const inner = { store: options.store, key: 'k' }
+      const handler = middy()
+        .use(idempotent(options))
+        .handler((_, context) =>
+          kind === 'lock'
+            ? withIdempotency({ ...inner, operation: 'inner', context }, () =>
+                withLock({ ...inner, timeoutMs: 500 }, untilAborted),
+              )
+            : withIdempotency({ ...inner, operation: 'inner', context, timeoutMs: 500 }, untilAborted),
+        )
+      await s.world.run(outcome(handler({}, s.lambda(600_000) as never)))
+      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    },
+  )
+
   test('I45 in a step, by the release that its failing sibling brings about, stays held', async () => {
     const s = await stage(backend)
     const options = { ...base(s.actor()), onCrash: 'hold' } as const

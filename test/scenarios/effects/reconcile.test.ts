@@ -1,4 +1,4 @@
-import { type CrashedAttempt, type Reconcile, type ReconcileDecision, withIdempotency } from 'alonce'
+import { type CrashedAttempt, currentOperation, type Reconcile, type ReconcileDecision, withIdempotency } from 'alonce'
 import { describe, expect, test } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, type Stage, stage, work } from '../idempotency/stage.ts'
@@ -94,6 +94,20 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
     await s.world.advance(LEASE + GRACE)
     expect(await call(async () => 'found')).toEqual({ value: 'found' })
     expect(await call(async () => 'asked again')).toEqual({ value: 'found' })
+  })
+
+  test('I59 it notes what it has found as a checkpoint, and says `retry`: only the other steps run', async () => {
+    const s = await stage(backend)
+    await crash(s)
+    const found: Reconcile = () =>
+      currentOperation()
+        .checkpoint('charge', () => 'found')
+        .then(() => 'retry' as const)
+    const order = withIdempotency(reconciling(s.actor(), found), async ({ checkpoint }) => [
+      await checkpoint('charge', () => 'charged again'),
+      await checkpoint('parcel', () => 'booked'),
+    ])
+    expect(await s.world.run(order)).toEqual(['found', 'booked'])
   })
 
   test('I59 it says both, as many clients do: no failed payment counts as done', async () => {

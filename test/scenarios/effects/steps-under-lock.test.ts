@@ -97,6 +97,50 @@ describe.each(backends)('a lock within an operation, on $name', (backend) => {
     expect(debit).not.toHaveBeenCalled()
   })
 
+  test('V1 nor under one that is asked for while the outer lock waits', async () => {
+    const s = await stage(backend)
+    const [a, mail, lookUp, debit] = [s.actor(), work(), work(), vi.fn()]
+    const call = wrapped(a, ({ checkpoint }) => {
+      const branch = lookUp.run().then(() => withLock({ store: a.store, key: 'till' }, () => checkpoint('debit', debit)))
+      return Promise.all([branch.finally(() => mail.finish('sent')), checkpoint('mail', mail.run), declined()])
+    }).catch(String)
+    await s.world.run(mail.begun)
+    await s.world.advance(100)
+    lookUp.finish('found')
+    await s.world.run(call)
+    expect(debit).not.toHaveBeenCalled()
+  })
+
+  test('V1 nor after its function has caught a failure, and left a step behind', async () => {
+    const s = await stage(backend)
+    const [a, debit] = [s.actor(), vi.fn()]
+    const pause = () => sleep(a.client.timer, 100)
+    const call = withIdempotency(base(a), async ({ checkpoint }) => {
+      let branch: Promise<unknown> = Promise.resolve()
+      await withLock(account(a), () => {
+        branch = checkpoint('risk', pause)
+          .then(pause)
+          .then(() => checkpoint('debit', debit))
+        return Promise.all([branch, declined()]).catch(() => ({ statusCode: 500 }))
+      })
+      return branch
+    })
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'LEASE_ENDED' } })
+    expect(debit).not.toHaveBeenCalled()
+  })
+
+  test('refuses no step of a later attempt that was planned under it', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    let retry: Promise<string> | undefined
+    const again = () => withIdempotency(base(a), ({ checkpoint }) => checkpoint('ship', () => 'shipped'))
+    const first = wrapped(a, () => {
+      retry = sleep(a.client.timer, 1000).then(again)
+      return declined()
+    })
+    expect(await s.world.run(first.catch(() => retry))).toBe('shipped')
+  })
+
   test('refuses no step that a queue starts from its context after its success', async () => {
     const s = await stage(backend)
     const a = s.actor()
@@ -104,7 +148,7 @@ describe.each(backends)('a lock within an operation, on $name', (backend) => {
       let next: Promise<string> | undefined
       await withLock(account(a), () => {
         next = sleep(a.client.timer, 100).then(() => checkpoint('next', () => 'paid'))
-        void checkpoint('slow', () => sleep(a.client.timer, 500))
+        return checkpoint('first', () => 'paid')
       })
       return next
     })
@@ -170,6 +214,7 @@ test.each(Array.from({ length: 16 }, (_, ticks) => ticks))(
       await checkpoint('charge', async () => {
         isCharging = true
         await sleep(a.client.timer, 500)
+        currentOperation() // one that has begun finds its operation
         isCharging = false
       })
     }

@@ -1,9 +1,9 @@
-import { type ErrorPolicy, makeIdempotent, withIdempotency, withLock } from 'alonce'
+import { AlonceError, currentOperation, type ErrorPolicy, makeIdempotent, type Store, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
 import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
-import { backends } from '../../support/backends.ts'
+import { type Backend, backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, stage } from '../idempotency/stage.ts'
 
 const base = ({ store, onEvent }: Actor) => ({ store, operation: 'charge', leaseMs: LEASE, onEvent, onCrash: 'hold' }) as const
@@ -149,6 +149,27 @@ describe.each(backends)('a held operation on $name', (backend) => {
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
 
+  const post = () => new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } })
+
+  test('I45 takes no step again that a signal among the arguments of a fetch handler has aborted', async () => {
+    const s = await stage(backend)
+    const shutdown = new AbortController()
+    const charge = vi.fn(() => reset().finally(() => shutdown.abort()))
+    const step = () => currentOperation().checkpoint('charge', charge)
+    const pay = fetchIdempotency((_, _host: object) => step().catch(step), base(s.actor()))
+    await s.world.run(outcome(pay(post(), shutdown)))
+    expect(charge).toHaveBeenCalledOnce()
+  })
+
+  test('H1 stays held after an answer whose status is none', async () => {
+    const s = await stage(backend)
+    const onCrash = { reconcile: () => ({ result: new Response('found') }) }
+    const pay = fetchIdempotency(() => ({ status: 'ECONNRESET' }) as never, { ...base(s.actor()), onCrash })
+    await s.world.run(pay(post()))
+    await s.world.advance(LEASE + GRACE)
+    expect(await (await s.world.run(pay(post()))).text()).toBe('found')
+  })
+
   test('I54 stays held after the abort of a lock that another copy of the library has taken', async () => {
     const s = await stage(backend)
     vi.resetModules()
@@ -184,4 +205,17 @@ describe.each(backends)('a failure that comes before any timer, on $name', (back
     await s.world.run(outcome(withIdempotency(options, () => [reset(), Promise.reject(new DOMException('', 'TimeoutError'))])))
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
+})
+
+test('I40 a step that the store has missed beside a refused transaction keeps the hold', async () => {
+  const a = (await stage(backends[0] as Backend)).actor()
+  const transactions = { transact: () => sleep(a.client.timer, 15_000).then(reset) }
+  const execute: Store['execute'] = (command, given) =>
+    command.type === 'once.checkpoint' ? Promise.reject(new AlonceError('STORE_DENIED', '')) : a.store.execute(command, given)
+  const options = { ...base(a), key: 'p1', store: { ...a.store, execute, transactions } as unknown as Store, leaseMs: 60_000 }
+  const first = withIdempotency(options, (operation) =>
+    Promise.allSettled([operation.checkpoint('charge', () => 'charged'), operation.transact([], 1)]).then(reset),
+  )
+  await a.client.world.run(outcome(first))
+  expect(await a.client.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
 })

@@ -682,3 +682,9 @@ test.each(['locks', 'operations'])('a job that plans its next turn keeps few of 
   await turn(0)
   expect(await kept).toBeLessThan(50)
 })
+
+test('L36 a map over an iterator is as lazy as a generator, and is refused', async () => {
+  const payAll = () => Object(new Set(['ann']).values()).map(async (name: string) => name)
+  await expect(withLock({ store: memoryStore(), key: 'k' }, payAll)).rejects.toEqual(configInvalid('fn'))
+  await expect(withIdempotency({ ...own(), key: 'p1' }, payAll)).rejects.toEqual(configInvalid('fn'))
+})

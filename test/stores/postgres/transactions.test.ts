@@ -3,7 +3,7 @@ import { connect, createServer, type Socket } from 'node:net'
 import { PGlite } from '@electric-sql/pglite'
 import pg from 'pg'
 import postgres from 'postgres'
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import {
   type AlonceEvent,
   acquireLock,
@@ -504,12 +504,32 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
         await p.pay({ within: client, run: (sql) => client.query(sql) })
         resolve()
         await refused
+        await pool.query(`SELECT FROM ${table} WHERE key = 'lock/${p.key}' FOR UPDATE NOWAIT`)
         await client.query('COMMIT')
       }
       await p.call(late, { codec }).catch(() => undefined)
       expect(await p.paid()).toBe(1)
     },
   )
+
+  test('I7 after its function has given up, neither complete nor guard touches the connection', async () => {
+    const [p, within] = [payment(), { query: vi.fn() }]
+    const lock = await acquireLock({ store, key: p.key })
+    await lock.release()
+    const operation: Operation = await p.call((ended) => Promise.reject(ended)).catch((ended) => ended)
+    await expect(operation.complete('paid', { within })).rejects.toMatchObject({ code: 'LEASE_ENDED' })
+    await expect(lock.guard({ within })).rejects.toMatchObject({ code: 'LEASE_ENDED' })
+    expect(within.query).not.toHaveBeenCalled()
+  })
+
+  test('V4 a completion has the time as its version, as every write: one that a failover has lost does not come again', async () => {
+    const p = payment()
+    const key = await p.call(async (operation) => {
+      await pool.query(`UPDATE ${table} SET version = 1 WHERE key = $1`, [operation.key])
+      return p.charge(operation, operation.key)
+    })
+    expect((await store.read(key as never))?.version).toBeGreaterThan(Date.now() - 3_600_000)
+  })
 
   test('L26 guard: a second one does not wait for long for a renewal that waits for the first', async () => {
     const lock = await acquireLock({ store, key: randomUUID() })
