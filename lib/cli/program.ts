@@ -43,7 +43,7 @@ function refuseBareCommand(program: Command, args: readonly string[], hasDashes:
   const isValue = (at: number): boolean => options.some(({ long, required }) => required && long === args[at - 1])
   const [name, lock, command] = args.filter((word, at) => !word.startsWith('-') && !isValue(at))
   const lacksValue = [...args, '--'].some((word, at) => isValue(at) && word.startsWith('--'))
-  if (name === 'run' && (command !== undefined || (hasDashes && (lock === undefined || lacksValue))))
+  if (name === 'run' && (command !== undefined || (hasDashes && (!lock || lacksValue))))
     throw new UsageError('Put -- between the lock and the command: alonce run <lock> -- <command...>')
 }
 

@@ -79,7 +79,7 @@ async function acquire(session: Session, store: Store, { lock: lockName, options
     session.refuse(error.code, heldText(error, lockName))
     // Held by the job around this one: wrapped twice, it would never run, and end with 0.
     const { ALONCE_LOCK, ALONCE_FENCE } = session.host.env
-    const isOwn = ALONCE_LOCK === lockNameOf(lockName) && ALONCE_FENCE === String(error.fence)
+    const isOwn = ALONCE_LOCK === error.key && ALONCE_FENCE === String(error.fence)
     return options.onHeld === 'skip' && !isOwn ? STATUS.done : STATUS.held
   } finally {
     removeListeners()

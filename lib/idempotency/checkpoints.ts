@@ -35,7 +35,7 @@ export class Checkpoints {
   readonly #stored: Map<string, string>
   /** What this attempt is running, or has run and could not store. */
   readonly #own = new Map<string, Promise<unknown>>()
-  /** Each resolves when its step has ended, or the lease. */
+  /** Each resolves when its step has ended. */
   readonly #underWay = new Set<Promise<unknown>>()
   /** What the store has not taken. */
   readonly #unsent = new Map<string, string>()
@@ -83,9 +83,9 @@ export class Checkpoints {
     this.#own.set(name, run)
     // What has failed for certain may be tried again in this attempt.
     const ended = run.catch((error) => hasRun(error) || (call.plan.hold && this.#unknown.has(name)) || this.#own.delete(name))
-    const step: Promise<unknown> = Promise.race([over, ended]).then(() => this.#underWay.delete(step))
+    const step: Promise<unknown> = ended.then(() => this.#underWay.delete(step))
     this.#underWay.add(step)
-    underLock?.add(owner, id, step)
+    underLock?.add(owner, id, Promise.race([over, ended]))
     // It may begin in the moment between its function's failure and `settle`.
     const current = innermost('operations')
     if (current?.isOver && current.operation?.owner === owner) {
@@ -100,7 +100,7 @@ export class Checkpoints {
   async settle(): Promise<boolean> {
     this.#state = 'closing'
     // A set's iterator also comes to the steps that begin within these meanwhile.
-    for (const step of this.#underWay) await step
+    for (const step of this.#underWay) await Promise.race([this.#claim.over, step])
     this.#state = 'closed'
     if (this.isCutShort) this.#claim.lease.cutShort()
     await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))

@@ -125,6 +125,8 @@ export class LeasedLock implements HeldLock {
   readonly #grant: LockGrant
   readonly #lease: Lease
   #released: Promise<void> | undefined
+  /** The function or the block that it was taken for has ended. */
+  #isDisposed = false
   /** When the release was first sent that has had no answer. */
   #unansweredSinceMs: number | undefined
 
@@ -206,7 +208,7 @@ export class LeasedLock implements HeldLock {
     const { store, key } = this.#request
     if (!store.within) throw this.#unable()
     // Its function has given up, and the connection may be another's by now.
-    if (this.#lease.end === 'released') throw this.#lease.endedError()
+    if (this.#isDisposed) throw this.#lease.endedError()
     const { outcome } = await store.within(transaction).guard(key, this.#grant, this.#afterRenewal())
     if (outcome === 'lost') throw this.#lease.lose(outcome)
   }
@@ -242,11 +244,12 @@ export class LeasedLock implements HeldLock {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#isDisposed = true
     await this.release().catch(() => undefined) // told by the event `release-failed`
   }
 
   [Symbol.dispose](): void {
-    this.release().catch(() => undefined) // told by the event `release-failed`
+    void this[Symbol.asyncDispose]()
   }
 
   async #sendRelease(): Promise<void> {

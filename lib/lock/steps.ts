@@ -30,8 +30,7 @@ export class Steps implements LockSteps {
 
   /** After a success none is refused: a queue may start the next job from this context. */
   admit(owner: string, within: readonly string[]): void {
-    if (!this.#isOf(owner)) return
-    if (this.#hasFailed && ![...(this.#underWay?.values() ?? [])].some((id) => within.includes(id))) {
+    if (this.#hasFailed && this.#isOf(owner) && ![...(this.#underWay?.values() ?? [])].some((id) => within.includes(id))) {
       const { name, fence } = this.#lock
       throw new LeaseEndedError('released', { title: `The lock "${name}"`, key: name, fence })
     }
@@ -39,10 +38,10 @@ export class Steps implements LockSteps {
   }
 
   add(owner: string, id: string, ended: Promise<unknown>): void {
+    this.#outer?.add(owner, id, ended)
     if (!this.#isOf(owner)) return
     this.#underWay?.set(ended, id)
     void ended.then(() => this.#underWay?.delete(ended))
-    this.#outer?.add(owner, id, ended)
   }
 
   /** Comes to what the lock's function comes to, when the steps under way have ended too. */

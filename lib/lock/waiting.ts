@@ -251,13 +251,13 @@ class Contender {
       if (stale >= MIN_STALE) await this.#sleep(Math.min(STALE_PAUSE_MS * stale, this.#leftMs()))
       const timing = this.#startWrite()
       const leaseMs = this.#leaseMs(timing)
+      const leastEndMs = this.#place && this.#request.store.now(timing.startedAt).earliest + leaseMs
       const reply = await this.#send(leaseMs, timing, hint)
       if (reply.outcome === 'queued') this.#place?.take(reply.place)
       if (reply.outcome === 'held' || reply.outcome === 'queued') return { held: reply }
       if (reply.outcome === 'acquired') {
         // Shorter than we asked for: it was handed over while our request was on its way.
-        const isShort = this.#place && reply.expiresAtMs < this.#request.store.now(timing.startedAt).earliest + leaseMs
-        if (isShort) return this.#receive(reply.fence, true)
+        if (leastEndMs && reply.expiresAtMs < leastEndMs) return this.#receive(reply.fence, true)
         const where = this.#request.share ? 'shared' : this.#place?.taken ? 'queue' : undefined
         return this.#grant({ hint: where, reason: reply.tookOver ? 'took-over' : undefined, ...reply }, leaseMs, timing)
       }

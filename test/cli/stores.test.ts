@@ -169,6 +169,7 @@ test.each([[['true', '-h']], [['true', '--version']], [['true', '--label', 'x']]
 
 test('alonce run takes no command for a lock that was left out, and no empty variable for a lock of this machine', async () => {
   expect(await type({}, 'run', '--', 'nice', 'true')).toMatchObject({ status: 2 })
+  expect(await type({}, 'run', '', '--', 'true')).toMatchObject({ status: 2 })
   expect(await type({}, 'run', 'nightly', '--label', '--', 'true', '-h')).toMatchObject({ status: 2 })
   expect(await type({}, 'run', 'nightly', '--label', '--json', '--', 'true', '-h')).toMatchObject({ status: 2 })
   for (const env of [{ ALONCE_URL: '' }, { ALONCE_TABLE: '' }])
@@ -182,9 +183,17 @@ test('L28 alonce run does not skip for a lock that the job around it holds', asy
   const ALONCE_URL = STORES.sqlite.url()
   const store = await openStore(ALONCE_URL)
   onTestFinished(() => store.close())
-  await using lock = await acquireLock({ store, key: 'nightly' })
+  await using lock = await acquireLock({ store, key: 'cron:nightly' })
   const run = (fence: number) =>
-    type({ ALONCE_URL, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(fence) }, 'run', 'nightly', '--on-held', 'skip', '--', 'true')
+    type(
+      { ALONCE_URL, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(fence) },
+      'run',
+      'cron:nightly',
+      '--on-held',
+      'skip',
+      '--',
+      'true',
+    )
   expect([await run(lock.fence), await run(lock.fence - 1)]).toMatchObject([{ status: 3 }, { status: 0 }])
 })
 

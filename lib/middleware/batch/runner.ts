@@ -77,7 +77,8 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
     (orderKey) => orderKey !== undefined,
   )
   const known = source.isRetry(record) ? { ...plan, store: readingFirst(plan.store) } : plan
-  const run: Task['run'] = (mayStart) => runRecord(known, { args: [record], context, mayStart }, () => handler(record, context))
+  const run: Task['run'] = (mayStart) =>
+    runRecord(known, { args: [record], rest: [context], context, mayStart }, () => handler(record, context))
   return { orderKeys, run }
 }
 

@@ -45,19 +45,23 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(await s.world.run(call)).toEqual([keyOf('ship', 'item'), keyOf('ship', 'item')])
   })
 
-  test('I46 a step still finds its operation when the function has failed beside it, and is not taken again', async () => {
-    const s = await stage(backend)
-    const [a, provider] = [s.actor(), work()]
-    const charge = () => provider.run().then(() => currentOperation().attempt)
-    const first = withIdempotency(options(a), ({ checkpoint }) =>
-      Promise.all([checkpoint('charge', charge), Promise.reject(new Error('declined'))]),
-    ).catch(String)
-    await s.world.run(provider.begun)
-    await s.world.advance(100)
-    provider.finish('charged')
-    await s.world.run(first)
-    expect(await s.world.run(withIdempotency(options(a), ({ checkpoint }) => checkpoint('charge', charge)))).toBe(1)
-  })
+  test.each([undefined, 50])(
+    'I46 a step still finds its operation when the function has failed beside it (timeoutMs: %s)',
+    async (timeoutMs) => {
+      const s = await stage(backend)
+      const [a, provider] = [s.actor(), work()]
+      const charge = () => provider.run().then(() => currentOperation().attempt)
+      const first = withIdempotency({ ...options(a), timeoutMs }, ({ checkpoint }) =>
+        Promise.all([checkpoint('charge', charge), Promise.reject(new Error('declined'))]),
+      ).catch(String)
+      await s.world.run(provider.begun)
+      await s.world.advance(100)
+      provider.finish('charged')
+      await s.world.run(first)
+      await s.world.advance(LEASE + GRACE)
+      expect(await s.world.run(withIdempotency(options(a), ({ checkpoint }) => checkpoint('charge', charge)))).toBe(1)
+    },
+  )
 
   test('I51 a step within itself is refused before its first await, too', async () => {
     const s = await stage(backend)

@@ -27,13 +27,20 @@ const chained: Wrap = async (a, body) =>
     .use(locked(account(a)))
     .handler((_, context) => body(context.alonce.operation))({}, {} as never)
 
+const onlyOuterSees: Wrap = async (a, body) =>
+  middy()
+    .use(idempotent(base(a)))
+    .handler((_, context) =>
+      withLock({ ...account(a), context }, () => withLock({ store: a.store, key: 'till' }, () => body(context.alonce.operation))),
+    )({}, { getRemainingTimeInMillis: () => 600_000 } as never)
+
 const answering: Wrap = async (a, body) => {
   const error = await chained(a, (operation) => body(operation).catch(({ message }) => ({ message })))
   throw error
 }
 
 describe.each(backends)('a lock within an operation, on $name', (backend) => {
-  test.each(Object.entries({ wrapped, twice, outerFails, chained, answering }))(
+  test.each(Object.entries({ wrapped, twice, outerFails, chained, answering, onlyOuterSees }))(
     'V1 is kept for a step that is under way when another fails: %s',
     async (_, wrap) => {
       const s = await stage(backend)

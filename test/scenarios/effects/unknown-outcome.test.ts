@@ -219,3 +219,13 @@ test('I40 a step that the store has missed beside a refused transaction keeps th
   await a.client.world.run(outcome(first))
   expect(await a.client.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
 })
+
+test('I45 a message stays held after the abort of a signal on its context', async () => {
+  const s = await stage(backends[0] as Backend)
+  const shutdown = new AbortController()
+  const charge = vi.fn(() => reset().finally(() => shutdown.abort()))
+  const handler = idempotentBatch(charge, { ...base(s.actor()), key: () => 'p1', onRecordFailure: () => undefined })
+  for (const signal of [shutdown.signal, undefined])
+    await s.world.run(handler({ Records: [{ messageId: 'm1' } as never] }, { ...s.lambda(60_000), signal } as never))
+  expect(charge).toHaveBeenCalledOnce()
+})

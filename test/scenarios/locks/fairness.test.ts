@@ -101,6 +101,18 @@ describe.each(backends)('fair locks, on $name', (backend) => {
     expect(lock.remainingMs()).toBeGreaterThan(LEASE_MS * 0.8)
   })
 
+  test('a grant whose request was slow is no hand-over', async () => {
+    const { world, processAtWork } = await setUp(backend)
+    const a = await processAtWork()
+    const held = a.wire.hold('lock.acquire')
+    const acquiring = acquireLock(fair(a))
+    await world.run(held.arrived)
+    await world.advance(50)
+    held.letGo()
+    await world.run(acquiring)
+    expect(a.wire.sent).not.toContain('lock.renew')
+  })
+
   test.each([
     [LEASE_MS, 1],
     [3000, backend.name === 'dynamodb' ? 2 : 1],

@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { PGlite } from '@electric-sql/pglite'
 import pg from 'pg'
@@ -9,9 +10,11 @@ import {
   acquireLock,
   currentOperation,
   jsonCodec,
+  type Lock,
   type Operation,
   type Store,
   withIdempotency,
+  withLock,
 } from '../../../lib/index.ts'
 import { fetchIdempotency } from '../../../lib/middleware/http/index.ts'
 import { memoryStore } from '../../../lib/stores/memory.ts'
@@ -514,8 +517,8 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
 
   test('I7 after its function has given up, neither complete nor guard touches the connection', async () => {
     const [p, within] = [payment(), { query: vi.fn() }]
-    const lock = await acquireLock({ store, key: p.key })
-    await lock.release()
+    const timedOut = (held: Lock) => once(held.signal, 'abort').then(() => held)
+    const lock = await withLock({ store, key: p.key, timeoutMs: 1 }, (held) => (held.signal.aborted ? held : timedOut(held)))
     const operation: Operation = await p.call((ended) => Promise.reject(ended)).catch((ended) => ended)
     await expect(operation.complete('paid', { within })).rejects.toMatchObject({ code: 'LEASE_ENDED' })
     await expect(lock.guard({ within })).rejects.toMatchObject({ code: 'LEASE_ENDED' })
@@ -529,6 +532,16 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
       return p.charge(operation, operation.key)
     })
     expect((await store.read(key as never))?.version).toBeGreaterThan(Date.now() - 3_600_000)
+  })
+
+  test('L26 guard: after a release under the running function, not even a caller that overlooks it can commit', async () => {
+    const p = payment()
+    const work = withLock({ store, key: p.key, onEvent: () => undefined }, async (lock) => {
+      await lock.release()
+      await database.begin((transaction) => p.pay(transaction).then(() => lock.guard(transaction).catch(() => undefined)))
+    })
+    await work.catch(() => undefined)
+    expect(await p.paid()).toBe(0)
   })
 
   test('L26 guard: a second one does not wait for long for a renewal that waits for the first', async () => {
