@@ -699,9 +699,9 @@ const bugs = {
   ],
   'middleware/jmespath.ts': [
     {
-      name: 'a key that JMESPath does not find is the text “null”',
+      name: 'a key that JMESPath does not find is the text “none”',
       find: 'find(event) ?? undefined',
-      replace: "find(event) ?? 'null'",
+      replace: "find(event) ?? 'none'",
     },
   ],
   'middleware/middy/middlewares.ts': [
