@@ -517,8 +517,9 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
 
   test('I7 after its function has given up, neither complete nor guard touches the connection', async () => {
     const [p, within] = [payment(), { query: vi.fn() }]
-    const timedOut = (held: Lock) => once(held.signal, 'abort').then(() => held)
-    const lock = await withLock({ store, key: p.key, timeoutMs: 1 }, (held) => (held.signal.aborted ? held : timedOut(held)))
+    // Each reading of `signal` looks at the clocks, and may abort it: so it is read once.
+    const timedOut = ({ signal }: Lock) => (signal.aborted ? Promise.resolve([]) : once(signal, 'abort'))
+    const lock = await withLock({ store, key: p.key, timeoutMs: 1 }, (held) => timedOut(held).then(() => held))
     const operation: Operation = await p.call((ended) => Promise.reject(ended)).catch((ended) => ended)
     await expect(operation.complete('paid', { within })).rejects.toMatchObject({ code: 'LEASE_ENDED' })
     await expect(lock.guard({ within })).rejects.toMatchObject({ code: 'LEASE_ENDED' })
