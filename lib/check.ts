@@ -103,6 +103,12 @@ export function refuseGenerator(value: unknown): void {
   if (isLazy) throw hasRunBut(RUNS_LATE)
 }
 
+/** Where the result is dropped, nobody would hear that a stream was never read to its end. */
+export function refuseStream(value: unknown): void {
+  const stream = Object(value)
+  if (readable(() => stream.readableEnded === false || stream.writableFinished === false)) throw hasRunBut(RUNS_LATE)
+}
+
 export const hasRun = (error: unknown): boolean => isAlonceError(error, 'CONFIG_INVALID') && !!error.maybeApplied
 
 const isObject = (value: unknown): value is { readonly [name: string]: unknown } => typeof value === 'object' && value !== null

@@ -13,7 +13,11 @@ const manifest = createRequire(import.meta.url)('alonce/package.json') as { vers
 const host: CliHost = {
   env: process.env,
   // Ends when the reader of a pipe has gone, as in `alonce ls | head`. Without standard error, `alonce run` must continue.
-  out: output(stdout, ({ code }) => (code === 'EPIPE' ? process.exit() : process.exit(STATUS.failed))),
+  out: output(stdout, ({ code }) => {
+    if (code === 'EPIPE') process.exit()
+    stderr.write(`Standard output can't be written (${code}). What the command has changed stays changed.\n`)
+    process.exit(STATUS.failed)
+  }),
   err: output(stderr, () => undefined),
   ask: stdin.isTTY && stderr.isTTY ? ask : undefined,
   user: `${userName()}@${hostname()}`,

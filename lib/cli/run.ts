@@ -78,13 +78,15 @@ async function acquire(session: Session, store: Store, { lock: lockName, options
     if (!isAlonceError(error, 'LOCK_HELD')) throw error
     session.refuse(error.code, heldText(error, lockName))
     // Held by the job around this one: wrapped twice, it would never run, and end with 0.
-    const { ALONCE_LOCK, ALONCE_FENCE } = session.host.env
-    const isOwn = ALONCE_LOCK === error.key && ALONCE_FENCE === String(error.fence)
+    const isOwn = grantsAround(session).includes(`${error.key}=${error.fence}`)
     return options.onHeld === 'skip' && !isOwn ? STATUS.done : STATUS.held
   } finally {
     removeListeners()
   }
 }
+
+/** Of the jobs that this one runs within. A lock's name is escaped, and has no spaces. */
+const grantsAround = ({ host }: Session): string[] => host.env['ALONCE_HELD']?.split(' ') ?? []
 
 function heldText({ holder, fence, retryAfterMs }: AlonceError, name: string): string {
   const by = holder === undefined ? 'another holder' : `"${holder}"`
@@ -102,7 +104,8 @@ const CLOCK_SLACK_MS = 2000
 
 async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnStore): Promise<number> {
   const { command, args, options } = job
-  const env = { ...session.host.env, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(lock.fence) }
+  const ALONCE_HELD = [...grantsAround(session), `${lock.name}=${lock.fence}`].join(' ')
+  const env = { ...session.host.env, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(lock.fence), ALONCE_HELD }
   // Until the lock is released, a signal must not end this process: it goes to the command.
   const removeListeners = session.host.onSignals(STOP_SIGNALS, (signal) => child.stop(signal))
   // Ctrl-Z would stop the renewals, and not the command. So might a word about it, on a full pipe.

@@ -1,8 +1,6 @@
-import { hasRun, readable } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { answered, askHook } from '../events.ts'
-import { hasCut, runsAround } from '../lease/around.ts'
-import { CUT_SHORT, comesOfAbort, IDLE, type LeaseSignal } from '../lease/ended.ts'
+import type { LeaseSignal } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
@@ -41,8 +39,8 @@ export class Attempt {
   readonly claim: Claim
   /** For the code inside. */
   readonly handle: Operation
-  /** A failure would say nothing of the effect: a signal has aborted while the function ran, or `onError` says so. */
-  isCutShort = false
+  /** It may have had its effect: under a hold, only a result ends it now. */
+  isInDoubt = false
   #checkpoints: Checkpoints | undefined
   #ended = false
   #transaction: Promise<TransactionOutcome> | undefined
@@ -54,13 +52,8 @@ export class Attempt {
   }
 
   get checkpoints(): Checkpoints {
-    this.#checkpoints ??= new Checkpoints(this)
+    this.#checkpoints ??= new Checkpoints(this.claim)
     return this.#checkpoints
-  }
-
-  /** See `Checkpoints.idle`. */
-  idle(): Promise<void> | undefined {
-    return this.#checkpoints?.idle()
   }
 
   /** See `Operation.transact`. */
@@ -110,7 +103,7 @@ export class Attempt {
     if (this.#ended) return value
     this.#ended = true
     if (policy === 'retry') this.claim.lease.look()
-    if (this.claim.lease.end || policy === 'hold') this.isCutShort = true
+    if (this.claim.lease.end || policy === 'hold') this.isInDoubt = true
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const transacted = await this.#afterTransaction()
@@ -138,7 +131,7 @@ export class Attempt {
   }
 
   async #refuse(error: unknown): Promise<never> {
-    if (this.#errorPolicyFor(error) === 'hold') this.isCutShort = true
+    if (this.claim.policyFor(error) === 'hold') this.isInDoubt = true
     await this.#abandon()
     throw error
   }
@@ -154,25 +147,19 @@ export class Attempt {
   async fail(error: unknown): Promise<void> {
     if (this.#ended) return
     this.#ended = true
-    this.claim.lease.look()
-    if (this.claim.lease.end || readable(() => comesOfAbort(error))) this.isCutShort = true
-    if (this.mustStayHeld()) return this.#abandon()
+    const policy = this.claim.policyFor(error)
+    if (policy === 'hold') this.isInDoubt = true
     const transacted = await this.#afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
-    const policy = this.#errorPolicyFor(error)
-    if (policy === 'hold') this.isCutShort = true
     if (isOpen && policy === 'store') await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
   }
 
-  /** A signal has cut it short, in the middle of a charge perhaps: that is no outcome, but what `onCrash` is for. */
-  mustStayHeld(): boolean {
-    if (!this.claim.call.plan.hold) return false
-    if (this.isCutShort || this.#checkpoints?.isCutShort || this.claim.call.signals.some(({ aborted }) => aborted)) return true
-    // The function around may have failed first, as `Promise.all` does.
-    return this.claim.call.around.some(hasCut) || runsAround().some((run) => !run.isOver && hasCut(run.lock ?? run.operation))
+  /** Its failure is no outcome, but what `onCrash` is for. */
+  #mustStayHeld(): boolean {
+    return this.claim.call.plan.hold && (this.isInDoubt || this.checkpoints.hasUnknown)
   }
 
   /** The error is final, whatever the policy. Never throws. */
@@ -184,7 +171,7 @@ export class Attempt {
 
   async #storeError(error: unknown): Promise<void> {
     await this.checkpoints.settle()
-    if (this.mustStayHeld()) this.#leave('unknown')
+    if (this.#mustStayHeld()) this.#leave('unknown')
     else await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
   }
 
@@ -207,12 +194,6 @@ export class Attempt {
   #policyFor(value: unknown): ResultPolicy {
     const { storeWhen, onFailure } = this.claim.call.plan
     return !storeWhen || askHook('storeWhen', () => answered(storeWhen(value)), true) ? 'store' : onFailure
-  }
-
-  #errorPolicyFor(error: unknown): ErrorPolicy {
-    const { onError, onUnstorable } = this.claim.call.plan
-    if (!hasRun(error)) return onError(error)
-    return onUnstorable === 'hold' ? 'store' : 'retry'
   }
 
   async #encoded(value: unknown): Promise<StoredResult | UnstorableCode> {
@@ -289,7 +270,7 @@ export class Attempt {
     // Another attempt would take a step again that is still under way: a charge beside one that has failed.
     const isSettled = await this.checkpoints.settle()
     if (!isSettled) this.#leave('still-running')
-    else if (this.mustStayHeld()) this.#leave('unknown')
+    else if (this.#mustStayHeld()) this.#leave('unknown')
     else await this.#sendAbandon(code, error)
   }
 
@@ -363,8 +344,6 @@ class Handle implements OwnedOperation {
   readonly transact: OwnedOperation['transact']
   readonly complete: OwnedOperation['complete']
   readonly [LEASE]: Claim['lease']
-  readonly [CUT_SHORT]: () => void
-  readonly [IDLE]: Attempt['idle']
 
   constructor(attempt: Attempt) {
     const { call, started, lease, owner } = attempt.claim
@@ -379,16 +358,11 @@ class Handle implements OwnedOperation {
     this.transact = (items, result) => attempt.transact(items, result)
     this.complete = (result, { within }) => attempt.completeWithin(within, result)
     this[LEASE] = lease
-    this[CUT_SHORT] = () => {
-      attempt.isCutShort = true
-      call.outer?.[CUT_SHORT]?.()
-    }
-    this[IDLE] = () => attempt.idle()
     Object.defineProperty(this, 'signal', SIGNAL)
   }
 
-  get hasCut(): boolean {
-    return this[LEASE].hasCut
+  get hasEndedEarly(): boolean {
+    return this[LEASE].hasEndedEarly
   }
 }
 

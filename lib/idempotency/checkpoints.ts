@@ -1,12 +1,11 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { checkOnce, hasRun, readable } from '../check.ts'
+import { checkOnce, hasRun } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
-import { hasCut, leasesAround } from '../lease/around.ts'
-import { comesOfAbort, innermost, noteEnd, resultOf } from '../lease/ended.ts'
+import { innermost, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { StoredResult } from '../records/record.ts'
 import type { Claim } from './claim.ts'
-import { checkedName } from './operation.ts'
+import { checkedName, keepOpenForStep } from './operation.ts'
 import { jsonCodec, recall, storedValue } from './result-encoding.ts'
 
 /** Refused duplicates cost by the record's size. */
@@ -19,15 +18,8 @@ const NO_VALUE = '?:'
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
 
-/** What the steps need of their attempt. */
-interface Host {
-  readonly claim: Claim
-  mustStayHeld(): boolean
-}
-
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */
 export class Checkpoints {
-  readonly #host: Host
   readonly #claim: Claim
   /** The steps that have failed, and of which nobody knows what they have done. */
   readonly #unknown = new Set<string>()
@@ -42,27 +34,25 @@ export class Checkpoints {
   /** `closing`: only within a step may another begin. */
   #state: 'open' | 'closing' | 'closed' = 'open'
 
-  constructor(host: Host) {
-    this.#host = host
-    this.#claim = host.claim
-    this.#stored = new Map(Object.entries(host.claim.started.checkpoints))
+  constructor(claim: Claim) {
+    this.#claim = claim
+    this.#stored = new Map(Object.entries(claim.started.checkpoints))
   }
 
   /** The function may throw the error of another step. */
-  get isCutShort(): boolean {
+  get hasUnknown(): boolean {
     return this.#unknown.size > 0
   }
 
-  /** Resolves when no step is under way; `undefined`: none is. */
-  idle(): Promise<void> | undefined {
-    return this.#underWay.size > 0 ? Promise.all(this.#underWay).then(() => this.idle()) : undefined
+  get isAtWork(): boolean {
+    return this.#underWay.size > 0
   }
 
   /** See `Operation.checkpoint`. */
   async take<T>(name: string, fn: () => T): Promise<Awaited<T>> {
     checkedName(name, 'checkpoint')
     checkOnce(fn, 'checkpoint')
-    const { call, lease, owner, over } = this.#claim
+    const { lease, owner, over } = this.#claim
     const id = `${owner} ${name}`
     const outer = surrounding.getStore() ?? []
     const own = this.#own.get(name)
@@ -82,16 +72,11 @@ export class Checkpoints {
     const { promise: run, resolve } = Promise.withResolvers<Awaited<T>>()
     this.#own.set(name, run)
     // What has failed for certain may be tried again in this attempt.
-    const ended = run.catch((error) => hasRun(error) || (call.plan.hold && this.#unknown.has(name)) || this.#own.delete(name))
+    const ended = run.catch((error) => hasRun(error) || this.#unknown.has(name) || this.#own.delete(name))
     const step: Promise<unknown> = ended.then(() => this.#underWay.delete(step))
     this.#underWay.add(step)
     underLock?.add(owner, id, Promise.race([over, ended]))
-    // It may begin in the moment between its function's failure and `settle`.
-    const current = innermost('operations')
-    if (current?.isOver && current.operation?.owner === owner) {
-      current.isOver = false
-      noteEnd(current, step)
-    }
+    keepOpenForStep(owner, step)
     resolve(surrounding.run([...outer, id], () => this.#run(name, fn)))
     return run
   }
@@ -102,7 +87,6 @@ export class Checkpoints {
     // A set's iterator also comes to the steps that begin within these meanwhile.
     for (const step of this.#underWay) await Promise.race([this.#claim.over, step])
     this.#state = 'closed'
-    if (this.isCutShort) this.#claim.lease.cutShort()
     await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))
     return this.#unsent.size === 0 && (this.#own.size === 0 || this.#claim.lease.end === undefined)
   }
@@ -121,15 +105,12 @@ export class Checkpoints {
   }
 
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
-    const around = leasesAround()
-    const { call, lease } = this.#claim
     const value = await resultOf(fn).catch((error) => {
-      const isCut = lease.hasCut || around.some(hasCut) || readable(() => comesOfAbort(error))
-      if (isCut || this.#host.mustStayHeld() || (call.plan.hold && call.plan.onError(error) === 'hold')) this.#unknown.add(name)
+      if (this.#claim.call.plan.hold && this.#claim.policyFor(error) === 'hold') this.#unknown.add(name)
       throw error
     })
     const kept = await this.#save(name, value)
-    lease.look()
+    this.#claim.lease.look()
     return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
   }
 
@@ -151,7 +132,7 @@ export class Checkpoints {
     } catch (error) {
       if (isAlonceError(error) && error.code.startsWith('RESULT_') && plan.onUnstorable === 'hold')
         await this.#send(name, NO_VALUE, timing).catch(() => undefined) // `settle` sends it again
-      if (error instanceof InvariantError || lease.isClosed) throw error
+      if (error instanceof InvariantError || lease.end) throw error
       this.#report('checkpoint-failed', timing, error)
       return undefined
     }

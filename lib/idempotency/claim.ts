@@ -1,6 +1,7 @@
+import { hasRun, readable } from '../check.ts'
 import { type AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { type AlonceEvent, emit, type OnceEventName } from '../events.ts'
-import type { Signalling } from '../lease/ended.ts'
+import { comesOfAbort } from '../lease/ended.ts'
 import type { TimeLimit } from '../lease/invocation.ts'
 import { type Grant, Lease, type LeaseEvent } from '../lease/lease.ts'
 import { startTiming, type Timing } from '../lease/timing.ts'
@@ -10,7 +11,7 @@ import type { ClockReading } from '../records/time.ts'
 import { backOffMs, sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { OwnedOperation } from './operation.ts'
-import type { Plan } from './options.ts'
+import type { ErrorPolicy, Plan } from './options.ts'
 
 /** One call, with everything that identifies it fixed: a handler that changes its event changes nothing of this. */
 export interface Call {
@@ -21,9 +22,6 @@ export interface Call {
   readonly traceparent: string | undefined
   /** The operation that a middleware has begun around this call. */
   readonly outer: OwnedOperation | undefined
-  readonly around: readonly Signalling[]
-  /** Among the arguments, where a hold depends on them. */
-  readonly signals: readonly AbortSignal[]
   readonly startedAt: ClockReading
   /** Of the invocation. */
   readonly limit: TimeLimit
@@ -87,7 +85,6 @@ export class Claim {
       key,
       fence,
       leaseMs,
-      operation: call.outer,
       limit: call.limit.within(timeoutMs, answeredAt),
       renew: (ms: number, options: SendOptions) => store.execute({ type: 'once.extend', key, owner, leaseMs: ms }, options),
       report: (event: LeaseEvent, details: Details) => this.report(EVENT[event], details),
@@ -99,6 +96,14 @@ export class Claim {
   report(event: OnceEventName, details: Details): void {
     const { fence, attempt } = this.started
     this.call.report(event, { fence, attempt, ...details })
+  }
+
+  /** What an error of the function or of a step means. Under a hold, nobody can vouch for work that was stopped in the middle. */
+  policyFor(error: unknown): ErrorPolicy {
+    const { hold, onError, onUnstorable } = this.call.plan
+    if (hold && (this.lease.hasEndedEarly || readable(() => comesOfAbort(error)))) return 'hold'
+    if (!hasRun(error)) return onError(error)
+    return onUnstorable === 'hold' ? 'store' : 'retry'
   }
 
   startTiming(): Timing {

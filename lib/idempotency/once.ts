@@ -1,7 +1,7 @@
 import { checkCall, checkOnce, refuseInstance } from '../check.ts'
 import { configInvalid, isAlonceError } from '../errors.ts'
-import { earlyEndOf, leasesAround, signalsAmong } from '../lease/around.ts'
-import { isStillRead } from '../lease/ended.ts'
+import { earlyEndOf, leasesAround } from '../lease/around.ts'
+import { isStillRead, type Signalling } from '../lease/ended.ts'
 import { findContext, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
 import { escapePart, type KeyPart } from '../records/key.ts'
 import { readClock } from '../stores/server-clock.ts'
@@ -75,8 +75,6 @@ export async function runOnce<R>(plan: Plan, input: CallInput, fn: (operation: O
 export interface CallInput {
   /** What key, scope and fingerprint are computed from. Read before the first `await`, and never again. */
   readonly args: readonly unknown[]
-  /** What else the function gets: a signal may be among it. */
-  readonly rest?: readonly unknown[]
   /** Lambda's, or whatever else the host gives. Default: recognised among the arguments. */
   readonly context?: object | undefined
 }
@@ -90,31 +88,32 @@ export interface CallInput {
 export async function beginOperation(plan: Plan, input: CallInput): Promise<CallDecision> {
   const call = identify(plan, input)
   if (call === undefined) return { kind: 'unprotected', handle: unprotectedHandle(plan, undefined) }
+  const around = leasesAround(input.context ?? findContext(input.args))
   const earlier = plan.predecessor && (await consult(call, plan.predecessor, input.args))
   if (earlier) return earlier
   const found = await begin(call)
   switch (found.kind) {
     case 'claimed':
-      return started(new Attempt(found.claim))
+      return started(new Attempt(found.claim), around)
     case 'completed':
       return recall(found.result, plan.codec, call.key)
     case 'unavailable':
-      return withoutStore(call, found)
+      return withoutStore(call, found, around)
   }
 }
 
-async function started(attempt: Attempt): Promise<CallDecision> {
+async function started(attempt: Attempt, around: readonly Signalling[]): Promise<CallDecision> {
   const { call, started } = attempt.claim
   const decide = call.plan.reconcile
   const decision: CallDecision = decide && started.crashed ? await reconcile(attempt, decide) : { kind: 'run', attempt }
-  const end = decision.kind === 'run' && earlyEndOf(call.around)
+  const end = decision.kind === 'run' && earlyEndOf(around)
   if (!end) return decision
   await attempt.giveBack()
   throw end
 }
 
 /** Fixes what identifies the call. `undefined`: it has no key, and runs unprotected. */
-function identify(plan: Plan, { args, rest = [], context: given }: CallInput): Call | undefined {
+function identify(plan: Plan, { args, context: given }: CallInput): Call | undefined {
   const context = findContext(given ? [given] : args)
   const startedAt = readClock(plan.store.runtime.clock)
   let key: Call['key'] | undefined
@@ -131,8 +130,6 @@ function identify(plan: Plan, { args, rest = [], context: given }: CallInput): C
       label,
       traceparent,
       outer: exposedIn(given ?? context),
-      around: leasesAround(given ?? context),
-      signals: plan.hold ? signalsAmong([...args, ...rest, plan]) : [],
       startedAt,
       limit,
       report: reporter(plan, key, label),
@@ -149,13 +146,17 @@ function identify(plan: Plan, { args, rest = [], context: given }: CallInput): C
   }
 }
 
-function withoutStore(call: Call, { error, timing }: BeginOutcome & { kind: 'unavailable' }): CallDecision {
+function withoutStore(
+  call: Call,
+  { error, timing }: BeginOutcome & { kind: 'unavailable' },
+  around: readonly Signalling[],
+): CallDecision {
   const { plan, key, report } = call
   if (plan.onStoreUnavailable === 'reject') {
     report('rejected', { code: error.code, ...timing.elapsed() })
     throw error
   }
-  const end = earlyEndOf(call.around)
+  const end = earlyEndOf(around)
   if (end) throw end
   report('run-unprotected', { reason: 'store-unavailable', code: error.code, ...timing.elapsed() })
   return { kind: 'unprotected', handle: unprotectedHandle(plan, key) }

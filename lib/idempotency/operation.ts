@@ -1,16 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { AlonceError } from '../errors.ts'
-import {
-  type CUT_SHORT,
-  innermost,
-  type LeaseSignal,
-  noteEnd,
-  outwards,
-  type Run,
-  resultOf,
-  type Signalling,
-  trimmed,
-} from '../lease/ended.ts'
+import { innermost, isOver, keepOpen, type LeaseSignal, outwards, type Run, resultOf, trimmed } from '../lease/ended.ts'
 import type { InProgress } from '../records/command.ts'
 import { escapePart } from '../records/key.ts'
 import type { Fence, RecordKey } from '../records/record.ts'
@@ -88,7 +78,7 @@ export interface Operation {
 }
 
 /** As Alonce sees it. */
-export interface OwnedOperation extends Operation, Pick<Signalling, typeof CUT_SHORT> {
+export interface OwnedOperation extends Operation {
   /** Of the record, which is the same by whatever store object it is asked for. None when the run is unprotected. */
   readonly owner?: string | undefined
 }
@@ -116,7 +106,7 @@ function running(): AsyncLocalStorage<Running> {
  */
 export function currentOperation(): Operation {
   const current = running().getStore()
-  if (current && !current.isOver) return current.operation
+  if (current && !isOver(current)) return current.operation
   throw new AlonceError(
     'CONFIG_INVALID',
     'There is no current operation, or it has ended: call this within an idempotent function, and before you queue work. Under the middleware idempotent() use context.alonce.operation.',
@@ -124,10 +114,18 @@ export function currentOperation(): Operation {
 }
 
 export function runWithin<R>(operation: Operation, body: () => R): Promise<Awaited<R>> {
-  const run: Running = { operation, outer: trimmed(running().getStore()) }
-  const result = running().run(run, () => resultOf(body))
-  noteEnd(run, result)
-  return result
+  const run: Running = { operation, busy: 0, outer: trimmed(running().getStore()) }
+  return keepOpen(run, () => running().run(run, () => resultOf(body)))
+}
+
+/**
+ * A step may outlive the function that has begun it, as in a `Promise.all`, and still has to find the same operation: that of `owner`,
+ * or one within it. It may even begin in the moment after its function's failure. Any other run is an earlier job of a queue.
+ */
+export function keepOpenForStep(owner: string, ended: Promise<unknown>): void {
+  const runs = outwards(innermost('operations'))
+  const own = runs.findIndex((run) => run.operation?.owner === owner)
+  for (const run of runs.slice(0, own + 1)) if (run === runs[own] || !isOver(run)) void keepOpen(run, () => ended)
 }
 
 /** A middleware can't run the handler within its operation: it puts the handle into the context. */

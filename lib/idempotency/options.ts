@@ -60,22 +60,22 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   readonly retainMs?: number | undefined
   /**
    * Whether a result is kept. For functions that return their failures: with `(result) => result.ok` a failed one is given back, and the
-   * next call runs. `undefined` is no answer: the result is kept, and a process warning tells. Default: every result is kept.
+   * next call runs (under `onCrash: 'hold'` or `reconcile` only with `onError: 'retry'`). `undefined` is no answer: the result is kept,
+   * and a process warning tells. Default: every result is kept.
    */
   // biome-ignore lint/suspicious/noExplicitAny: what the function returns, which is not known here; `unknown` would refuse `result.ok`.
   readonly storeWhen?: ((result: any) => boolean) | undefined
   /**
-   * What an error of the function means. `retry` (default): the record is given back, the next call runs. `store`: the
-   * error is final and thrown again, with its name, message, `code`, `statusCode`, `expose` and `headers`. Errors of Alonce and aborts
-   * (`AbortError`) are never final unless a function says so. `hold`: nobody knows what it has done, so `onCrash` decides. Given as
-   * a word, it needs `onCrash`, and covers failures that are values too: a 5xx, or what `storeWhen` refuses. A function judges errors
-   * only; without `onCrash` its `hold` counts as `store`.
+   * What an error of the function means. `retry`: the record is given back, the next call runs. `store`: the error is final and thrown
+   * again, with its name, message, `code`, `statusCode`, `expose` and `headers`; errors of Alonce and aborts (`AbortError`) are never
+   * final unless a function says so. `hold`: nobody knows what it has done, so `onCrash` decides; without `onCrash` a function's `hold`
+   * counts as `store`. Default: `retry`, and with `onCrash: 'hold'` or `reconcile` it is `hold`.
    */
   readonly onError?: ErrorPolicy | ((error: unknown) => ErrorPolicy) | undefined
   /**
    * `retry` (default): when a lease ends without an outcome, the next call runs. `hold`: nobody runs until someone decides. A
-   * `reconcile` function decides: the next call asks it what became of the attempt, before anything runs. An abort or a
-   * `TimeoutError` that the function throws is no outcome either.
+   * `reconcile` function decides: the next call asks it what became of the attempt, before anything runs. With these two, a
+   * failure is no outcome either (an error, a 5xx, what `storeWhen` refuses), unless `onError` says that it is one.
    */
   readonly onCrash?: 'retry' | 'hold' | { readonly reconcile: Reconcile } | undefined
   /**
@@ -160,8 +160,7 @@ export function planOf<A extends readonly unknown[]>(options: IdempotencyOptions
     signal: abortSignal('signal', options.signal),
     retainMs: rounded('retainMs', options.retainMs, [1, MAX_RETAIN_MS]) ?? DAY_MS,
     storeWhen: synchronous('storeWhen', options.storeWhen, 'a function of the result'),
-    onError: errorPolicyOf(options),
-    onFailure: options.onError === 'hold' ? 'hold' : 'retry',
+    ...failurePolicy(options),
     ...crashPolicy(options.onCrash),
     onStoreUnavailable: oneOf('onStoreUnavailable', options.onStoreUnavailable, POLICIES) ?? 'reject',
     onUnstorable: oneOf('onUnstorable', options.onUnstorable, ['hold', 'retry']) ?? 'hold',
@@ -266,27 +265,31 @@ function labelOf<A extends readonly unknown[]>(given: IdempotencyOptions<A>['lab
   }
 }
 
-function errorPolicyOf({ onError: given, onCrash = 'retry' }: Pick<IdempotencyOptions, 'onError' | 'onCrash'>): Plan['onError'] {
+/** Under a hold, a failure counts as an outcome only where the user says so: an error tells little of what a provider has done. */
+function failurePolicy({
+  onError: given,
+  onCrash = 'retry',
+}: Pick<IdempotencyOptions, 'onError' | 'onCrash'>): Pick<Plan, 'onError' | 'onFailure'> {
   if (given === 'hold' && onCrash === 'retry') throw configInvalid('onError', '"hold" needs onCrash "hold" or { reconcile }.')
-  if (given === 'hold') return () => given
+  const usual = onCrash === 'retry' ? 'retry' : 'hold'
   const judge =
-    typeof given === 'function'
-      ? synchronous('onError', given)
-      : unlessUnfinished(oneOf('onError', given, ['retry', 'store', 'hold']) ?? 'retry')
-  // The handler's own error matters more than that of the function that judges it.
-  return (error) => {
-    const policy = askHook<unknown>('onError', () => judge(error), undefined)
-    if (policy === 'retry' || policy === 'store') return policy
-    if (onCrash !== 'retry') return 'hold'
-    return policy === 'hold' ? 'store' : 'retry'
+    typeof given === 'function' ? synchronous('onError', given) : judgeOf(oneOf('onError', given, ['retry', 'store', 'hold']))
+  return {
+    onFailure: given === 'retry' ? given : usual,
+    // The handler's own error matters more than that of the function that judges it.
+    onError: (error) => {
+      const policy = askHook<unknown>('onError', () => judge(error), undefined)
+      if (policy === 'retry' || policy === 'store') return policy
+      return policy === 'hold' && usual === 'retry' ? 'store' : usual
+    },
   }
 }
 
 /** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
-const unlessUnfinished =
-  (policy: ErrorPolicy) =>
-  (error: unknown): ErrorPolicy =>
-    isAlonceError(error) || (error instanceof Error && ABORTS.includes(error.name)) ? 'retry' : policy
+const judgeOf =
+  (policy: ErrorPolicy | undefined) =>
+  (error: unknown): ErrorPolicy | undefined =>
+    policy === 'store' && (isAlonceError(error) || (error instanceof Error && ABORTS.includes(error.name))) ? undefined : policy
 
 function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan, 'hold' | 'reconcile'> {
   if (typeof given === 'object' && typeof given?.reconcile === 'function')

@@ -28,7 +28,7 @@ export async function reconcile(attempt: Attempt, decide: Reconcile): Promise<Ca
     throw unresolved(call.key, { fence: started.fence, label: call.label })
   }
   // It has run: if that can't be stored, the record is not given back.
-  attempt.isCutShort = true
+  attempt.isInDoubt = true
   if ('result' in decision) return { kind: 'replay', value: await attempt.complete(decision.result, 'store') }
   await attempt.failForGood(decision.error)
   return { kind: 'rethrow', error: decision.error }

@@ -96,7 +96,7 @@ export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
 
 /**
  * What `fn` comes to, awaited where it was called: a query of Prisma, Knex or Mongoose begins when somebody waits for it, and has to
- * find the lock and the operation that it belongs to. Promises in an array are awaited, all of them. An abort counts before other
+ * find the lock and the operation that it belongs to. Promises in arrays are awaited, all of them. An abort counts before other
  * failures: it keeps a hold.
  *
  * @throws AlonceError `CONFIG_INVALID` for a generator
@@ -104,12 +104,14 @@ export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
 export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
   const value = await fn()
   refuseGenerator(value)
-  if (!readable(() => Array.isArray(value) && value.some(isPromise))) return value
-  const all = (value as unknown[]).map(async (one) => one)
+  if (!readable(() => isPending(value))) return value
+  const all = (value as unknown[]).map((one) => resultOf(() => one))
   for (const one of await Promise.allSettled(all))
     if ('reason' in one && readable(() => comesOfAbort(one.reason))) throw one.reason
   return Promise.all(all) as Promise<Awaited<R>>
 }
+
+const isPending = (value: unknown): boolean => Array.isArray(value) && value.some((one) => isPromise(one) || isPending(one))
 
 const BODY_MEMBERS = ['bodyUsed', 'getReader', 'pipe']
 
@@ -123,8 +125,8 @@ export function isStillRead(value: unknown): boolean {
 
 /** Code that was called under a lock or an operation. */
 export interface Run {
-  /** A queue in the process may start other code from here, as if it still belonged to this run. */
-  isOver?: boolean
+  /** How many are still at work, of its function and its steps. */
+  busy: number
   outer: Run | undefined
   readonly lock?: Signalling | undefined
   readonly steps?: LockSteps | undefined
@@ -141,21 +143,13 @@ export interface LockSteps {
   add(owner: string, id: string, ended: Promise<unknown>): void
 }
 
-/** Of an operation's handle: tells it that a lease within it has ended before its time. */
-export const CUT_SHORT: unique symbol = Symbol.for('alonce.cut') as never
-
-/** Of an operation's handle: resolves when its steps have ended. `undefined`: none is under way. */
-export const IDLE: unique symbol = Symbol.for('alonce.idle') as never
-
 export interface Signalling {
   /** Of an operation. */
   readonly key?: string
   readonly owner?: string | undefined
-  readonly [IDLE]?: () => Promise<void> | undefined
   readonly signal: LeaseSignal
-  /** Its end may have stopped other work in the middle. */
-  readonly hasCut?: boolean
-  readonly [CUT_SHORT]?: () => void
+  /** Known without making the signal. */
+  readonly hasEndedEarly?: boolean
 }
 
 /** The one that the calling code runs under, of whichever copy of this package. */
@@ -176,19 +170,23 @@ const MAX_ENDED_RUNS = 16
 export function trimmed<R extends Run>(from: R | undefined): R | undefined {
   let ended = 0
   for (let at: Run | undefined = from; at; at = at.outer) {
-    while (at.outer?.isOver && ended++ >= MAX_ENDED_RUNS) at.outer = at.outer.outer
+    while (at.outer && isOver(at.outer) && ended++ >= MAX_ENDED_RUNS) at.outer = at.outer.outer
   }
   return from
 }
 
 export const isEarly = (end: LeaseEnd): boolean => end !== 'released' && end !== 'finished'
 
-/** A step may outlive its function, as in a `Promise.all`, and still has to find its operation. */
-export function noteEnd(run: Run, result: Promise<unknown>): void {
+/** A queue in the process may start other code from here, as if it still belonged to this run. */
+export const isOver = (run: Run): boolean => run.busy === 0
+
+/** The run lasts at least as long as this work. */
+export function keepOpen<R>(run: Run, work: () => Promise<R>): Promise<R> {
   const end = (value?: unknown): void => {
-    const idle = run.operation?.[IDLE]?.()
-    if (idle === undefined) run.isOver = !isStillRead(value)
-    else void idle.then(() => end(value))
+    if (!isStillRead(value)) run.busy--
   }
+  run.busy++
+  const result = work()
   result.then(end, () => end())
+  return result
 }

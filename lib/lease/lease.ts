@@ -4,17 +4,7 @@ import type { ClockReading } from '../records/time.ts'
 import { backOffMs } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
-import {
-  CUT_SHORT,
-  innermost,
-  isEarly,
-  type LeaseEnd,
-  LeaseEndedError,
-  type LeaseSignal,
-  type LeaseSubject,
-  outwards,
-  type Run,
-} from './ended.ts'
+import { isEarly, type LeaseEnd, LeaseEndedError, type LeaseSignal, type LeaseSubject } from './ended.ts'
 import type { TimeLimit } from './invocation.ts'
 import { startTiming, type Timing } from './timing.ts'
 
@@ -27,8 +17,6 @@ export interface Held extends LeaseSubject {
   /** As the user gave it, or the default: each request asks for this much, or for what is left of the call's time. */
   readonly leaseMs: number
   readonly limit: TimeLimit
-  /** The one that a middleware has begun around it. */
-  readonly operation?: Run['operation'] | undefined
   renew(leaseMs: number, options: SendOptions): Promise<Renewal>
   report(event: LeaseEvent, details: LeaseEventDetails): void
   /** Called once, before the signal aborts. */
@@ -71,8 +59,6 @@ const OVERDUE_MS = 900_000
 export class Lease {
   readonly #held: Held
   readonly #grantedAt: ClockReading
-  /** Not one that has ended: where each job starts the next, all would be kept. */
-  readonly #around = outwards(innermost('operations')).find((run) => !run.isOver)
   #expiresAtMs: number
   /** By the monotonic clock. */
   #renewAtMs: number
@@ -87,7 +73,6 @@ export class Lease {
   /** Made when somebody asks for the signal: most leases end unwatched, and an `AbortSignal` and an error's stack cost more than the rest. */
   #controller: AbortController | undefined
   #isSilent = false
-  #hasCut = false
 
   constructor(held: Held, { expiresAtMs, sentAt, answeredAt }: Grant) {
     this.#held = held
@@ -108,10 +93,9 @@ export class Lease {
     return this.#isPaused || this.#end !== undefined
   }
 
-  /** It has ended before its time, or has aborted a signal that somebody had taken. */
-  get hasCut(): boolean {
+  get hasEndedEarly(): boolean {
     this.look()
-    return this.#hasCut
+    return this.#end !== undefined && isEarly(this.#end)
   }
 
   /** A freeze may stop the clock of the timers, so the next tick can be far away. */
@@ -219,17 +203,8 @@ export class Lease {
     this.pause()
     this.#end = end
     if (end === 'expired') this.#reportLoss(end)
-    if (isEarly(end)) this.cutShort()
     this.#held.onEnd?.()
-    if (this.#isSilent || !this.#controller) return
-    this.#hasCut = true
-    this.#controller.abort(this.endedError())
-  }
-
-  /** Tells the operations around it: what their functions throw or return may show nothing of this signal. */
-  cutShort(): void {
-    this.#hasCut = true
-    for (const { operation } of [this.#held, ...outwards(this.#around)]) operation?.[CUT_SHORT]?.()
+    if (!this.#isSilent) this.#controller?.abort(this.endedError())
   }
 
   /** The store has refused its owner, whatever had ended the lease before. */

@@ -108,7 +108,6 @@ async function lead(lock: LeasedLock, handler: LeaderHandler, request: LockReque
     return end.reason === 'released' ? undefined : handler.onLost?.(end)
   })
   told.catch(() => undefined) // thrown below, when the work has ended
-  over.addEventListener('abort', () => lock.cutShort(), { once: true })
   try {
     await runHolding(lock, async () => {
       await resultOf(() => handler.onLeading(lock, over))

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
-import { type LeaseSignal, noteEnd, type Run, resultOf, trimmed } from '../lease/ended.ts'
+import { isOver, keepOpen, type LeaseSignal, type Run, resultOf, trimmed } from '../lease/ended.ts'
 import type { LambdaContext } from '../lease/invocation.ts'
 import { type Grant, Lease } from '../lease/lease.ts'
 import { startTiming } from '../lease/timing.ts'
@@ -98,7 +98,7 @@ export interface Lock extends AsyncDisposable, Disposable {
 
 /** For the code that took the lock, and decides how it ends. */
 export interface HeldLock extends Lock {
-  readonly hasCut: boolean
+  readonly hasEndedEarly: boolean
   /** For an invocation that ends while its code is still at work: timers stop, the signal aborts, the lease ends by itself. */
   stop(): void
   /** What the code has returned is still being read: the signal does not abort any more. */
@@ -145,7 +145,6 @@ export class LeasedLock implements HeldLock {
         limit: limit.within(timeoutMs, grant.answeredAt),
         renew: (ms, options) => store.execute({ type: 'lock.renew', key, owner, fence, leaseMs: ms, hint }, options),
         report: (event, details) => report(request, event, { fence, ...details }),
-        operation: request.operation,
         onEnd: () => untrack(store, this),
       },
       grant,
@@ -171,8 +170,8 @@ export class LeasedLock implements HeldLock {
   get signal(): LeaseSignal {
     return this.#lease.signal
   }
-  get hasCut(): boolean {
-    return this.#lease.hasCut
+  get hasEndedEarly(): boolean {
+    return this.#lease.hasEndedEarly
   }
 
   // Fields, so that they work without their lock: `work().finally(lock.release)`.
@@ -231,10 +230,6 @@ export class LeasedLock implements HeldLock {
     this.#lease.finish('deadline')
   }
 
-  cutShort(): void {
-    this.#lease.cutShort()
-  }
-
   silence(): void {
     this.#lease.silence()
   }
@@ -280,7 +275,6 @@ export class LeasedLock implements HeldLock {
 }
 
 interface Releasable {
-  cutShort?(): void
   release(): Promise<void>
 }
 
@@ -319,7 +313,6 @@ export interface ReleasedAll {
  * process.once('SIGTERM', () => server.close(() => releaseAll(store).then(() => process.exit())))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
-  for (const lock of heldThrough(store)) lock.cutShort?.()
   const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.release()))
   const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
   return { released: outcomes.length - failed.length, failed }
@@ -351,9 +344,9 @@ function holding(): AsyncLocalStorage<Holding> {
  */
 export function currentLock(): Lock {
   const current = holding().getStore()
-  if (current?.lock && !current.isOver) return current.lock
+  if (current?.lock && !isOver(current)) return current.lock
   const why =
-    current && !current.isOver
+    current && !isOver(current)
       ? 'this code runs unprotected, because the store could not be reached and onStoreUnavailable is "run-unprotected"'
       : 'this code was not called by withLock or by a function of makeLocked, or that call has ended: ask before you queue work (under the middleware locked() use context.alonce.lock)'
   throw new AlonceError('CONFIG_INVALID', `There is no current lock: ${why}.`)
@@ -361,11 +354,11 @@ export function currentLock(): Lock {
 
 export function runHolding<R>(lock: HeldLock | undefined, fn: () => R, steps?: Steps): Promise<Awaited<R>> {
   const outer = trimmed(holding().getStore())
-  const run: Holding = { lock, outer, steps: steps ?? outer?.steps }
-  const returned = holding().run(run, () => resultOf(fn))
-  const result = steps?.after(returned) ?? returned
-  noteEnd(run, result)
-  return result
+  const run: Holding = { lock, outer, busy: 0, steps: steps ?? outer?.steps }
+  return keepOpen(run, () => {
+    const returned = holding().run(run, () => resultOf(fn))
+    return steps?.after(returned) ?? returned
+  })
 }
 
 /**

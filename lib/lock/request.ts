@@ -1,6 +1,5 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { type AlonceEvent, emit, isPromise, type LockEventName } from '../events.ts'
-import type { Run } from '../lease/ended.ts'
 import { type LambdaContext, TimeLimit } from '../lease/invocation.ts'
 import { type KeyPart, lockKey, lockName } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
@@ -13,8 +12,6 @@ export interface LockRequest extends Omit<LockSettings<never>, 'key' | 'several'
   readonly key: RecordKey
   /** Of the invocation. */
   readonly limit: TimeLimit
-  /** The one that a middleware has begun around this call. */
-  readonly operation?: Run['operation']
 }
 
 const MAX_REQUEST_ID = 64
@@ -25,18 +22,17 @@ export const MAX_KEYS = 25
 export function lockRequests<A extends readonly unknown[]>(
   settings: LockSettings<A>,
   key: KeyPart,
-  context: (LambdaContext & { readonly alonce?: Pick<Run, 'operation'> }) | undefined,
+  context: LambdaContext | undefined,
 ): readonly [LockRequest, ...LockRequest[]] {
   // It is refused below. Should it reject as well, nobody is there to hear it, and the process would end.
   if (isPromise(key)) key.then(undefined, () => undefined)
   const limit = TimeLimit.ofInvocation(context, readClock(settings.store.runtime.clock))
   const requestId = typeof context?.awsRequestId === 'string' ? context.awsRequestId.slice(0, MAX_REQUEST_ID) : undefined
   const { several, label = requestId, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent } = settings
-  const operation = context?.alonce?.operation
   // Field by field: V8 is slow to leave fields out of a copy, and to add some.
   const requestFor = (part: KeyPart): LockRequest => {
     const [name, key] = [lockName(part), lockKey(part)]
-    return { name, key, limit, operation, label, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent }
+    return { name, key, limit, label, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent }
   }
   if (!several) return [requestFor(key)]
   if (!Array.isArray(key)) throw new AlonceError('KEY_INVALID', 'What "keys" returns must be an array of keys.')

@@ -81,8 +81,8 @@ class LockSet implements HeldLock {
     this.#signal ??= anyOf(signals)
     return this.#signal
   }
-  get hasCut(): boolean {
-    return this.locks.some((lock) => lock.hasCut)
+  get hasEndedEarly(): boolean {
+    return this.locks.some((lock) => lock.hasEndedEarly)
   }
 
   // Fields, so that they work without their lock: `work().finally(lock.release)`.

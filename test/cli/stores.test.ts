@@ -185,16 +185,14 @@ test('L28 alonce run does not skip for a lock that the job around it holds', asy
   onTestFinished(() => store.close())
   await using lock = await acquireLock({ store, key: 'cron:nightly' })
   const run = (fence: number) =>
-    type(
-      { ALONCE_URL, ALONCE_LOCK: lock.name, ALONCE_FENCE: String(fence) },
-      'run',
-      'cron:nightly',
-      '--on-held',
-      'skip',
-      '--',
-      'true',
-    )
+    type({ ALONCE_URL, ALONCE_HELD: `${lock.name}=${fence} other=1` }, 'run', 'cron:nightly', '--on-held', 'skip', '--', 'true')
   expect([await run(lock.fence), await run(lock.fence - 1)]).toMatchObject([{ status: 3 }, { status: 0 }])
+})
+
+test('L28 alonce run tells its command of all locks around it', async () => {
+  const env = { ALONCE_URL: STORES.sqlite.url(), ALONCE_HELD: 'outer=7' }
+  const script = 'test "$ALONCE_HELD" = "outer=7 a%20b=$ALONCE_FENCE"'
+  expect(await type(env, 'run', 'a b', '--', '/bin/sh', '-c', script)).toMatchObject({ status: 0 })
 })
 
 test('alonce run gives its help, and releases the lock of a command that can’t be started', async () => {
@@ -298,6 +296,7 @@ test.skipIf(!existsSync('/dev/full'))(
   'output that can’t be written is a failure: a monitor would see no stuck operation',
   async () => {
     const script = '"$0" "$1" --version > /dev/full'
-    expect(spawnSync('sh', ['-c', script, process.execPath, await program()]).status).toBe(1)
+    const ended = spawnSync('sh', ['-c', script, process.execPath, await program()], { encoding: 'utf8' })
+    expect(ended).toMatchObject({ status: 1, stderr: expect.stringContaining('ENOSPC') })
   },
 )

@@ -104,7 +104,13 @@ describe('what a lock’s callers send is a path of the model', () => {
 })
 
 describe('what an operation’s callers send is a path of the model', () => {
-  const kinds = { retry: {}, hold: { onCrash: 'hold' }, reconcile: { onCrash: { reconcile: (): 'retry' => 'retry' } } } as const
+  const reconcile = (): 'retry' => 'retry'
+  const kinds = {
+    retry: {},
+    hold: { onCrash: 'hold', onError: 'retry' },
+    reconcile: { onCrash: { reconcile }, onError: 'retry' },
+    'reconcile after a failure too': { onCrash: { reconcile } },
+  } as const
   const types = ['once.begin', 'once.extend', 'once.checkpoint', 'once.complete', 'once.abandon', 'read'] as const
   const cases = Object.keys(kinds).flatMap((kind) => types.map((type) => [kind as keyof typeof kinds, type] as const))
 

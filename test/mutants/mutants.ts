@@ -549,7 +549,7 @@ const bugs = {
     },
     {
       name: 'a checkpoint after a takeover does not throw',
-      find: 'if (error instanceof InvariantError || lease.isClosed) throw error',
+      find: 'if (error instanceof InvariantError || lease.end) throw error',
       replace: 'if (error instanceof InvariantError) throw error',
     },
     {

@@ -1,4 +1,4 @@
-import { checkCall } from '../../check.ts'
+import { checkCall, refuseStream } from '../../check.ts'
 import { AlonceError, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
 import { onceKey } from '../../idempotency/key.ts'
@@ -77,8 +77,7 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
     (orderKey) => orderKey !== undefined,
   )
   const known = source.isRetry(record) ? { ...plan, store: readingFirst(plan.store) } : plan
-  const run: Task['run'] = (mayStart) =>
-    runRecord(known, { args: [record], rest: [context], context, mayStart }, () => handler(record, context))
+  const run: Task['run'] = (mayStart) => runRecord(known, { args: [record], context, mayStart }, () => handler(record, context))
   return { orderKeys, run }
 }
 
@@ -134,12 +133,12 @@ async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStar
       if (isAlonceError(begun.error, 'RESULT_TOO_LARGE') || isAlonceError(begun.error, 'RESULT_NOT_SERIALIZABLE')) return
       throw begun.error
     case 'unprotected':
-      await runWithin(begun.handle, handle)
+      refuseStream(await runWithin(begun.handle, handle))
       return
     case 'run': {
       const { attempt } = begun
       try {
-        await runWithin(attempt.handle, handle)
+        refuseStream(await runWithin(attempt.handle, handle))
       } catch (error) {
         await attempt.fail(error)
         throw error

@@ -26,8 +26,6 @@ export interface Answers<A> {
 export interface Exchange<A> {
   readonly asked: Asked
   readonly context: LambdaContext | undefined
-  /** What the handler gets beside the request. */
-  readonly rest: readonly unknown[]
   readonly answers: Answers<A>
   readonly run: () => A | Promise<A>
 }
@@ -35,7 +33,7 @@ export interface Exchange<A> {
 export const REPLAYED = 'Idempotency-Replayed'
 
 /** One request from begin to end: the way of events and of `Request`s. What the handler throws comes out unchanged. */
-export async function exchange<A>(settings: HttpSettings, { asked, context, rest, answers, run }: Exchange<A>): Promise<A> {
+export async function exchange<A>(settings: HttpSettings, { asked, context, answers, run }: Exchange<A>): Promise<A> {
   const { plan } = settings
   if (asked.key.is === 'invalid') {
     reporter(plan, `once/${escapePart(plan.operation)}/?`)('rejected', { code: 'KEY_INVALID' })
@@ -48,7 +46,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, rest
   }
   let begun: CallDecision
   try {
-    begun = await beginOperation(finding(planFor(settings, asked), answers), { args: [asked.original], rest, context })
+    begun = await beginOperation(finding(planFor(settings, asked), answers), { args: [asked.original], context })
   } catch (error) {
     return refuse(error)
   }

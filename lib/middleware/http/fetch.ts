@@ -29,7 +29,7 @@ export function fetchIdempotency<A extends unknown[]>(
     const run = async (): Promise<Response> => handler(request, ...rest)
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const seen = asked(await requestOf(request), request, settings.header)
-    return exchange(settings, { asked: seen, context: readable(() => findContext(rest)), rest, answers, run })
+    return exchange(settings, { asked: seen, context: readable(() => findContext(rest)), answers, run })
   }
 }
 

@@ -50,7 +50,6 @@ export function httpIdempotency<E, C extends LambdaContext, R>(
       ? exchange(settings, {
           asked: asked(request, event, settings.header),
           context: findContext([context]),
-          rest: [context],
           answers: lambdaAnswers(formOf(event), settings),
           run,
         })

@@ -143,7 +143,7 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
 async function endLock(lock: HeldLock, ending: Ending, request: MiddyRequest): Promise<unknown> {
   // The steps of an operation before it in the chain run under this lock.
   for (const { attempt } of registryOf(request).taken) {
-    if (ending.as === 'threw' || (ending.as === 'returned' && attempt?.idle() !== undefined)) await attempt?.checkpoints.settle()
+    if (ending.as === 'threw' || (ending.as === 'returned' && attempt?.checkpoints.isAtWork)) await attempt?.checkpoints.settle()
   }
   if (ending.as === 'still-running') lock.stop()
   else await lock[Symbol.asyncDispose]()

@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream'
 import { currentOperation, makeIdempotent, makeLocked, tryAcquireLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import type { SQSRecord } from 'aws-lambda'
@@ -77,11 +78,14 @@ describe.each(backends)('records of a batch on $name', (backend) => {
     expect(await s.deliver(s.consumer(rename), [record])).toEqual([messageId])
   })
 
-  test('L36 a message whose handler returns a generator has run: it is returned each time, and does not run again', async () => {
+  async function* generator(): AsyncGenerator<void> {
+    yield expect.unreachable()
+  }
+  test.each([
+    ['a generator', generator],
+    ['a stream that nobody reads', () => Readable.from(['ann']).map(() => expect.unreachable())],
+  ])('L36 a message whose handler returns %s has run: it is returned each time, and does not run again', async (_, rows) => {
     const s = await open(backend)
-    async function* rows(): AsyncGenerator<void> {
-      yield expect.unreachable()
-    }
     const ship = vi.fn(async () => rows())
     const record = message('o1')
     for (const _ of [1, 2]) expect(await s.deliver(s.consumer(ship), [record])).toEqual([record.messageId])

@@ -19,8 +19,12 @@ import { sleep, systemRuntime } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
 
+/** Its failures count as outcomes, all but those that nobody can vouch for. */
 const base = (actor: Actor) =>
-  ({ store: actor.store, operation: 'charge', key: 'p1', leaseMs: LEASE, onEvent: actor.onEvent }) as const
+  ({ store: actor.store, operation: 'charge', key: 'p1', leaseMs: LEASE, onEvent: actor.onEvent, onError: 'retry' }) as const
+/** As it is by default: every failure stays held, whatever has brought it about. */
+const held = (actor: Actor) => ({ ...base(actor), onCrash: 'hold', onError: undefined }) as const
+const HELD = { error: { code: 'IN_PROGRESS' } }
 
 /** A provider that has charged and is slow to say so, behind a client with errors of its own. */
 const untilAborted = ({ signal }: Pick<Operation, 'signal'>): Promise<never> =>
@@ -34,7 +38,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(outcome(first))).toMatchObject({ error: { message: 'Request was aborted.' } })
     await s.world.advance(LEASE + GRACE)
     const second = withIdempotency(options, () => 'charged again')
-    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(second))).toMatchObject(HELD)
   })
 
   test('I52 by timeoutMs is reconciled', async () => {
@@ -56,7 +60,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     await s.world.run(outcome(withIdempotency(options, charge)))
     expect(a.client.pendingTimers).toBe(0)
     const second = withIdempotency(options, () => 'charged again')
-    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(second))).toMatchObject(HELD)
   })
 
   test('I45 and so it does where Node has made an AbortError of the lock’s reason', async () => {
@@ -66,7 +70,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     const charge = () => withLock(lock, ({ signal }) => once(new EventTarget(), 'response', { signal }))
     await s.world.run(outcome(withIdempotency(options, charge)))
     const second = withIdempotency(options, () => 'charged again')
-    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(second))).toMatchObject(HELD)
   })
 
   type Step = (handle: Pick<Operation, 'signal'>) => Promise<unknown>
@@ -74,60 +78,31 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
   const declined = () => Promise.reject(new Error('declined'))
 
   describe.each(['lock', 'operation'])('by another %s, of which its failure shows nothing', (kind) => {
-    const held = { error: { code: 'IN_PROGRESS' } }
-    test.each<[string, (once: Wrap, other: Wrap) => Promise<unknown>, object]>([
-      ['within it', (once, other) => once(() => other(untilAborted)), held],
-      ['within it, and swallowed', (once, other) => once(() => other(untilAborted).catch(() => false)), held],
-      ['around it', (once, other) => other((handle) => once(() => untilAborted(handle))), held],
+    test.each<[string, (once: Wrap, other: Wrap) => Promise<unknown>]>([
+      ['within it', (once, other) => once(() => other(untilAborted))],
+      ['within it, and swallowed', (once, other) => once(() => other(untilAborted).catch(() => false))],
+      ['around it', (once, other) => other((handle) => once(() => untilAborted(handle)))],
       [
         'in a step that it waits for',
         (once, other) =>
           once(() => Promise.all([currentOperation().checkpoint('charge', () => other(untilAborted)), declined()])),
-        held,
       ],
-      ['but not by one within it that ends in time', (once, other) => once(() => other(declined)), { value: 'ran' }],
-      ['nor by such a one around it', (once, other) => other(() => once(declined)), { value: 'ran' }],
-    ])('I45 %s', async (_, call, expected) => {
+    ])('I45 %s', async (_, call) => {
       const s = await stage(backend)
-      const options = { ...base(s.actor()), onCrash: 'hold', storeWhen: Boolean } as const
+      const options = { ...held(s.actor()), storeWhen: Boolean }
       const short = { store: options.store, key: 'account', timeoutMs: 500 }
       const other: Wrap = (step) =>
         kind === 'lock' ? withLock(short, step) : withIdempotency({ ...short, operation: 'other' }, step)
       await s.world.run(outcome(call((step) => withIdempotency(options, step), other)))
-      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
+      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
     })
-  })
-
-  test.each([
-    ['I45 by a lock around it whose function fails first stays held', untilAborted, true, { error: { code: 'IN_PROGRESS' } }],
-    ['but not if that lock ends in time', declined, true, { value: 'ran' }],
-    ['nor if it was over before the attempt began, as in a queue', untilAborted, false, { value: 'ran' }],
-  ])('%s', async (_, sibling, beginsAtOnce, expected) => {
-    const s = await stage(backend)
-    const options = { ...base(s.actor()), onCrash: 'hold' } as const
-    const [begun, unlocked] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-    const charge = () =>
-      withIdempotency(options, () => {
-        begun.resolve()
-        return unlocked.promise.then(declined)
-      })
-    let first: Promise<unknown> = Promise.resolve()
-    const underLock = withLock({ store: options.store, key: 'account', timeoutMs: 500 }, async (lock) => {
-      first = beginsAtOnce ? charge() : unlocked.promise.then(charge)
-      if (beginsAtOnce) await begun.promise
-      await sibling(lock)
-    })
-    await s.world.run(outcome(underLock))
-    unlocked.resolve()
-    await s.world.run(outcome(first))
-    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
   })
 
   test.each(['a lock', 'two locks', 'an operation'])(
     'I45 by %s around it, which a failing sibling ends, stays held',
     async (kind) => {
       const s = await stage(backend)
-      const options = { ...base(s.actor()), onCrash: 'hold' } as const
+      const options = held(s.actor())
       const { store } = options
       const begun = Promise.withResolvers<void>()
       let first: Promise<unknown> = Promise.resolve()
@@ -144,20 +119,9 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
           : withLock({ store, keys: kind === 'a lock' ? ['a'] : ['a', 'b'] }, both)
       await s.world.run(outcome(around))
       expect(await s.world.run(outcome(first))).toMatchObject({ error: { message: 'Request was aborted.' } })
-      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
     },
   )
-
-  test('an ordinary failure is not held for a lock that its function has released', async () => {
-    const s = await stage(backend)
-    const options = { ...base(s.actor()), onCrash: 'hold' } as const
-    const first = withLock({ store: options.store, key: 'account' }, async (lock) => {
-      await lock.release()
-      await withIdempotency(options, declined)
-    })
-    expect(await s.world.run(outcome(first))).toMatchObject({ error: { message: 'declined' } })
-    expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe('ran')
-  })
 
   test.each([
     ['an abort', AbortSignal.abort().reason, { error: { code: 'IN_PROGRESS' } }],
@@ -189,7 +153,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
 
   test('I45 by the stop of its leader stays held', async () => {
     const s = await stage(backend)
-    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const options = held(s.actor())
     const stopping = new AbortController()
     const onLeading = () =>
       withIdempotency(options, () => {
@@ -197,7 +161,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
         throw new Error('Request was aborted.')
       })
     await s.world.run(outcome(electLeader({ store: options.store, key: 'office', signal: stopping.signal }, { onLeading })))
-    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
 
   test('I52 within another operation is reconciled by its own downstream key', async () => {
@@ -232,24 +196,24 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
 
   test('I45 by releaseAll, which takes a lock within it away, stays held', async () => {
     const s = await stage(backend)
-    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const options = held(s.actor())
     const { store } = options
     const charge = () => withLock({ store, key: 'account' }, (lock) => Promise.all([untilAborted(lock), releaseAll(store)]))
     await s.world.run(outcome(withIdempotency(options, charge)))
     const second = withIdempotency(options, () => 'charged again')
-    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(second))).toMatchObject(HELD)
   })
 
   test('I45 by the middleware locked() behind idempotent() stays held', async () => {
     const s = await stage(backend)
-    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const options = held(s.actor())
     const handler = middy({ timeoutEarlyInMillis: 0 })
       .use(idempotent({ ...options, key: () => options.key }))
       .use(locked({ store: options.store, key: 'account', timeoutMs: 500 }))
       .handler((_, context) => untilAborted(context.alonce.lock))
     await s.world.run(outcome(handler({}, s.lambda(30_000) as never)))
     const second = withIdempotency(options, () => 'charged again')
-    expect(await s.world.run(outcome(second))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(second))).toMatchObject(HELD)
   })
 
   test('I52 what reconcile has found is stored, whatever storeWhen makes of it', async () => {
@@ -275,33 +239,21 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
 
   test('I45 by a client that hangs up stays held', async () => {
     const s = await stage(backend)
-    const { key, ...options } = base(s.actor())
+    const { key, ...options } = held(s.actor())
     const client = new AbortController()
     const charge = () => {
       client.abort('Client connection prematurely closed.')
       return new Response(null, { status: 500 })
     }
-    const pay = fetchIdempotency(charge, { ...options, onCrash: 'hold' })
+    const pay = fetchIdempotency(charge, options)
     const post = (signal: AbortSignal | null) =>
       s.world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': key }, signal })))
     expect([(await post(client.signal)).status, (await post(null)).status]).toEqual([500, 409])
   })
 
-  test('I45 by an HTTP operation around it stays held', async () => {
-    const s = await stage(backend)
-    const options = { ...base(s.actor()), onCrash: 'hold' } as const
-    const handler = () => {
-      const around = currentOperation()
-      return withIdempotency(options, () => untilAborted(around))
-    }
-    const order = fetchIdempotency(handler, { store: options.store, operation: 'order', timeoutMs: 500 })
-    await s.world.run(outcome(order(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } }))))
-    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
-  })
-
   test('I52 by a lock within a step: that step is not taken again', async () => {
     const s = await stage(backend)
-    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const options = held(s.actor())
     const charge = vi.fn(() => withLock({ store: options.store, key: 'account', timeoutMs: 500 }, untilAborted))
     await s.world.run(
       outcome(
@@ -320,38 +272,18 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
         Promise.all([...[...'abcde'].map((name) => operation.checkpoint(name, () => untilAborted(operation))), declined()]),
       )
     await s.world.run(outcome(handler({}, {} as never)))
-    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
-
-  test.each(['operation', 'lock'])(
-    'I52 under middy, by an operation that has its context, or the lock of one: %s',
-    async (kind) => {
-      const s = await stage(backend)
-      const options = { ...base(s.actor()), key: () => 'p1', onCrash: 'hold' } as const
-      const inner = { store: options.store, key: 'k' }
-      const handler = middy()
-        .use(idempotent(options))
-        .handler((_, context) =>
-          kind === 'lock'
-            ? withIdempotency({ ...inner, operation: 'inner', context }, () =>
-                withLock({ ...inner, timeoutMs: 500 }, untilAborted),
-              )
-            : withIdempotency({ ...inner, operation: 'inner', context, timeoutMs: 500 }, untilAborted),
-        )
-      await s.world.run(outcome(handler({}, s.lambda(600_000) as never)))
-      expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
-    },
-  )
 
   test('I45 in a step, by the release that its failing sibling brings about, stays held', async () => {
     const s = await stage(backend)
-    const options = { ...base(s.actor()), onCrash: 'hold' } as const
+    const options = held(s.actor())
     const order = ({ checkpoint }: Operation) =>
       withLock({ store: options.store, key: 'account' }, (lock) =>
         Promise.all([checkpoint('charge', () => untilAborted(lock)), declined()]).finally(lock.release),
       )
     await s.world.run(outcome(withIdempotency(options, order)))
-    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
 
   test.each(['functions', 'middy'])(
@@ -396,18 +328,17 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     const charge = () => sleep(options.store.runtime.timer, 3 * LEASE)
     const first = outcome(withIdempotency(options, ({ checkpoint }) => Promise.all([checkpoint('charge', charge), timedOut()])))
     await s.world.advance(2 * LEASE)
-    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
     await s.world.run(first)
   })
 
-  test.each(['beside a final error', 'of an operation within it'])('I45 in a step %s stays held', async (where) => {
+  test('I45 in a step beside a final error stays held', async () => {
     const s = await stage(backend)
     const options = { ...base(s.actor()), onCrash: 'hold', onError: 'store' } as const
     const charge = () => sleep(options.store.runtime.timer, 100).then(timedOut)
     const order = ({ checkpoint }: Operation) => Promise.all([checkpoint('charge', charge), declined()])
-    const nested = () => withIdempotency({ store: options.store, operation: 'order', key: 'o1' }, order)
-    await s.world.run(outcome(withIdempotency(options, where === 'beside a final error' ? order : nested)))
-    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    await s.world.run(outcome(withIdempotency(options, order)))
+    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
 
   test('I33 by the end of its lock while its store does not answer does not run unprotected', async () => {

@@ -285,9 +285,11 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
     expect(runs).toBe(0)
   })
 
-  test('after a failure, which is an outcome, there is nothing to find out', async () => {
+  test('after a failure that counts as an outcome there is nothing to find out', async () => {
     const s = await stage(backend)
-    const failed = withIdempotency(reconciling(s.actor(), never), () => Promise.reject(new Error('declined')))
+    const failed = withIdempotency({ ...reconciling(s.actor(), never), onError: 'retry' }, () =>
+      Promise.reject(new Error('declined')),
+    )
     await s.world.run(outcome(failed))
     expect(await s.world.run(withIdempotency(reconciling(s.actor(), never), (operation) => operation.attempt))).toBe(2)
   })

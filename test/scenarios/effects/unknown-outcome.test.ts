@@ -1,4 +1,4 @@
-import { AlonceError, currentOperation, type ErrorPolicy, makeIdempotent, type Store, withIdempotency, withLock } from 'alonce'
+import { AlonceError, currentOperation, type ErrorPolicy, makeIdempotent, type Store, withIdempotency } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
 import { describe, expect, test, vi } from 'vitest'
@@ -6,18 +6,27 @@ import { sleep } from '../../../lib/runtime.ts'
 import { type Backend, backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, stage } from '../idempotency/stage.ts'
 
-const base = ({ store, onEvent }: Actor) => ({ store, operation: 'charge', leaseMs: LEASE, onEvent, onCrash: 'hold' }) as const
+const base = ({ store, onEvent }: Actor) =>
+  ({ store, operation: 'charge', leaseMs: LEASE, onEvent, onCrash: 'hold', onError: 'retry' }) as const
 const reset = (): Promise<never> => Promise.reject(new Error('socket hang up'))
 const HELD = { error: { code: 'IN_PROGRESS' } }
 
 describe.each(backends)('a failure that says nothing of the effect, on $name', (backend) => {
+  const refused = (): boolean => false
+  const locked = () => Promise.reject(new AlonceError('LOCK_HELD', ''))
   test.each([
-    ['an error', 'hold', reset, 'found'],
-    ['a result that is not stored', 'hold', (): boolean => false, 'found'],
+    ['an error, by default', undefined, reset, 'found'],
+    ['a result that is not stored, by default', undefined, refused, 'found'],
+    ['an error, with hold', 'hold', reset, 'found'],
     ['an error that a function names', (): ErrorPolicy => 'hold', reset, 'found'],
     ['one for which it has no answer', () => undefined as never, reset, 'found'],
-    ['but no other', (): ErrorPolicy => 'retry', reset, 'ran'],
-  ] as const)('I52 is reconciled with onError hold: %s', async (_, onError, first, expected) => {
+    ['a result that is not stored, which a function is not asked about', (): ErrorPolicy => 'retry', refused, 'found'],
+    ['an error that is never final, with store', 'store', locked, 'found'],
+    ['a result that is not stored, with store', 'store', refused, 'found'],
+    ['but no error that a function vouches for', (): ErrorPolicy => 'retry', reset, 'ran'],
+    ['nor any with retry', 'retry', reset, 'ran'],
+    ['nor a result that is not stored, with retry', 'retry', refused, 'ran'],
+  ] as const)('I52 is reconciled: %s', async (_, onError, first, expected) => {
     const s = await stage(backend)
     const onCrash = { reconcile: () => ({ result: 'found' }) }
     const options = { ...base(s.actor()), key: 'p1', storeWhen: Boolean, onCrash, onError }
@@ -30,29 +39,12 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     [504, 409],
     [408, 409],
     [401, 401],
-  ])('H1 with onError hold, the request after a %i gets %i', async (status, next) => {
+  ])('H1 by default, the request after a %i gets %i', async (status, next) => {
     const s = await stage(backend)
-    const pay = fetchIdempotency(() => new Response(null, { status }), { ...base(s.actor()), onError: 'hold' })
+    const pay = fetchIdempotency(() => new Response(null, { status }), { ...base(s.actor()), onError: undefined })
     const post = () => s.world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } })))
     expect([(await post()).status, (await post()).status]).toEqual([status, next])
   })
-
-  test.each(['itself', 'in an object, as middy does'])(
-    'I45 stays held after the abort of a signal that was passed %s',
-    async (how) => {
-      const s = await stage(backend)
-      const caller = new AbortController()
-      const charge = makeIdempotent(
-        (_given: unknown) => {
-          caller.abort()
-          return reset()
-        },
-        { ...base(s.actor()), key: () => 'p1' },
-      )
-      await s.world.run(outcome(charge(how === 'itself' ? caller.signal : { signal: caller.signal })))
-      expect(await s.world.run(outcome(charge(null)))).toMatchObject(HELD)
-    },
-  )
 
   test('I45 stays held where it is that of a step, and another has failed first', async () => {
     const s = await stage(backend)
@@ -72,20 +64,6 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     const options = { ...base(s.actor()), key: 'p1', onCrash: undefined, onError: (): ErrorPolicy => 'hold' }
     await s.world.run(outcome(withIdempotency(options, reset)))
     await expect(s.world.run(withIdempotency(options, () => 'ran'))).rejects.toThrow('socket hang up')
-  })
-
-  test('I45 stays held after the abort of a signal that was passed beside the request', async () => {
-    const s = await stage(backend)
-    const charge = (_request: Request, host: AbortController) => {
-      host.abort()
-      return new Response(null, { status: 500 })
-    }
-    const pay = fetchIdempotency(charge, base(s.actor()))
-    const post = () =>
-      s.world.run(
-        pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } }), new AbortController()),
-      )
-    expect([(await post()).status, (await post()).status]).toEqual([500, 409])
   })
 
   test('is not made of a success by an argument that can’t be read any more', async () => {
@@ -126,6 +104,7 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
 describe.each(backends)('a held operation on $name', (backend) => {
   test.each([
     ['I52 takes no step again whose outcome is unknown, whoever retries it', 'hold', 1, { error: { message: 'socket hang up' } }],
+    ['I52 nor by default', undefined, 1, { error: { message: 'socket hang up' } }],
     ['takes a step again that has failed for certain', 'retry', 2, { value: 'charged' }],
   ] as const)('%s', async (_, onError, runs, expected) => {
     const s = await stage(backend)
@@ -137,29 +116,7 @@ describe.each(backends)('a held operation on $name', (backend) => {
     expect(charge).toHaveBeenCalledTimes(runs)
   })
 
-  test.each(['option', 'abortSignal'])('I45 stays held after an abort with a reason of its own, by the %s', async (way) => {
-    const s = await stage(backend)
-    const [options, shutdown] = [{ ...base(s.actor()), key: () => 'p1' }, new AbortController()]
-    const charge = (_: object) => {
-      shutdown.abort(new Error('SIGTERM'))
-      shutdown.signal.throwIfAborted()
-    }
-    const first = makeIdempotent(charge, { ...options, signal: way === 'option' ? shutdown.signal : undefined })
-    await s.world.run(outcome(first({ [way]: shutdown.signal })))
-    expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
-  })
-
   const post = () => new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } })
-
-  test('I45 takes no step again that a signal among the arguments of a fetch handler has aborted', async () => {
-    const s = await stage(backend)
-    const shutdown = new AbortController()
-    const charge = vi.fn(() => reset().finally(() => shutdown.abort()))
-    const step = () => currentOperation().checkpoint('charge', charge)
-    const pay = fetchIdempotency((_, _host: object) => step().catch(step), base(s.actor()))
-    await s.world.run(outcome(pay(post(), shutdown)))
-    expect(charge).toHaveBeenCalledOnce()
-  })
 
   test('H1 stays held after an answer whose status is none', async () => {
     const s = await stage(backend)
@@ -184,18 +141,16 @@ describe.each(backends)('a held operation on $name', (backend) => {
 
 describe.each(backends)('a failure that comes before any timer, on $name', (backend) => {
   test.each([
-    ['an error', reset, false],
-    ['a result that is not stored', (): boolean => false, false],
-    ['an error under a lock', reset, true],
-  ] as const)('I45 after the lease has ended stays held: %s', async (_, failure, isLocked) => {
+    ['an error', reset],
+    ['a result that is not stored', (): boolean => false],
+  ] as const)('I45 after the lease has ended stays held: %s', async (_, failure) => {
     const s = await stage(backend)
-    const options = { ...base(s.actor()), key: 'p1', storeWhen: Boolean, leaseMs: isLocked ? 60_000 : LEASE }
+    const options = { ...base(s.actor()), key: 'p1', storeWhen: Boolean }
     const charge = (): unknown => {
       s.world.now += LEASE + GRACE // the event loop is blocked
       return failure()
     }
-    const lock = { store: options.store, key: 'account', leaseMs: LEASE, onEvent: options.onEvent }
-    await s.world.run(outcome(withIdempotency(options, isLocked ? () => withLock(lock, charge) : charge)))
+    await s.world.run(outcome(withIdempotency(options, charge)))
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
 
@@ -220,12 +175,44 @@ test('I40 a step that the store has missed beside a refused transaction keeps th
   expect(await a.client.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
 })
 
-test('I45 a message stays held after the abort of a signal on its context', async () => {
-  const s = await stage(backends[0] as Backend)
-  const shutdown = new AbortController()
-  const charge = vi.fn(() => reset().finally(() => shutdown.abort()))
-  const handler = idempotentBatch(charge, { ...base(s.actor()), key: () => 'p1', onRecordFailure: () => undefined })
-  for (const signal of [shutdown.signal, undefined])
-    await s.world.run(handler({ Records: [{ messageId: 'm1' } as never] }, { ...s.lambda(60_000), signal } as never))
+test('I40 nor is that step taken again within its attempt', async () => {
+  const a = (await stage(backends[0] as Backend)).actor()
+  const transactions = { transact: () => sleep(a.client.timer, 15_000).then(reset) }
+  const execute: Store['execute'] = (command, given) =>
+    command.type === 'once.checkpoint' ? Promise.reject(new AlonceError('STORE_DENIED', '')) : a.store.execute(command, given)
+  const options = { ...base(a), key: 'p1', store: { ...a.store, execute, transactions } as unknown as Store, leaseMs: 60_000 }
+  const charge = vi.fn(() => 'charged')
+  const call = withIdempotency(options, async ({ checkpoint, transact }) => {
+    await Promise.allSettled([checkpoint('charge', charge), transact([], 1)])
+    return checkpoint('charge', charge)
+  })
+  expect(await a.client.world.run(call)).toBe('charged')
   expect(charge).toHaveBeenCalledOnce()
+})
+
+test('I45 by default, a message stays held after a broken connection', async () => {
+  const s = await stage(backends[0] as Backend)
+  const charge = vi.fn(reset)
+  const handler = idempotentBatch(charge, {
+    ...base(s.actor()),
+    key: () => 'p1',
+    onError: undefined,
+    onRecordFailure: () => undefined,
+  })
+  const deliver = () => s.world.run(handler({ Records: [{ messageId: 'm1' } as never] }, s.lambda(60_000)))
+  const failed = { batchItemFailures: [{ itemIdentifier: 'm1' }] }
+  expect([await deliver(), await deliver()]).toEqual([failed, failed])
+  expect(charge).toHaveBeenCalledOnce()
+})
+
+test('I40 a step that outlives a failed operation within its own still finds that one, and runs once', async () => {
+  const s = await stage(backends[0] as Backend)
+  const options = { ...base(s.actor()), key: 'p1' }
+  const found: string[] = []
+  const charge = () => sleep(options.store.runtime.timer, 100).then(() => found.push(currentOperation().key))
+  const call = withIdempotency(options, ({ checkpoint }) =>
+    withIdempotency({ ...options, operation: 'inner' }, () => Promise.all([checkpoint('charge', charge), reset()])),
+  )
+  await s.world.run(outcome(call))
+  expect(found).toEqual([expect.stringContaining('inner')])
 })

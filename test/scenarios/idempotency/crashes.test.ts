@@ -20,7 +20,7 @@ describe.each(backends)('attempts that die or fail, on $name', (backend) => {
       const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
       await s.world.advance(idleMs)
       a.client.wallOffsetMs = clockJumpMs
-      const options = (actor: Actor) => ({ ...payment(actor), onCrash: 'hold' }) as const
+      const options = (actor: Actor) => ({ ...payment(actor), onCrash: 'hold', onError: 'retry' }) as const
       const hung = a.wire.hold('once.begin')
       a.wire.inject('drop-request', 'once.begin', 100)
       const refused = outcome(withIdempotency({ ...options(a), context: s.lambda(20_000) }, declined))
@@ -52,7 +52,7 @@ describe.each(backends)('attempts that die or fail, on $name', (backend) => {
   test('I58 a begin that was sent twice and got an old result begins nothing once that result is gone', async () => {
     const s = await stage(backend)
     const [a, b, c] = [await s.actorAtWork(), await s.actorAtWork(), await s.actorAtWork()]
-    const options = (actor: Actor) => ({ ...payment(actor), retainMs: 60_000, onCrash: 'hold' }) as const
+    const options = (actor: Actor) => ({ ...payment(actor), retainMs: 60_000, onCrash: 'hold', onError: 'retry' }) as const
     await s.world.run(withIdempotency(options(a), async () => 'charged'))
     // By the clock of DynamoDB, which is known to a second or two, the result may still be kept.
     await s.world.advance(61_500)
@@ -100,7 +100,7 @@ describe.each(backends)('attempts that die or fail, on $name', (backend) => {
     async (kind) => {
       const s = await stage(backend)
       const onCrash = kind === 'reconcile' ? { reconcile: () => 'retry' as const } : kind
-      const options = { ...payment(s.actor()), retainMs: 15 * DAY_MS, onCrash }
+      const options = { ...payment(s.actor()), retainMs: 15 * DAY_MS, onCrash, onError: 'retry' as const }
       await s.world.run(outcome(withIdempotency(options, declined)))
       const { purgeAtMs = 0 } = (await s.record('charge', 'p1')) ?? {}
       expect((purgeAtMs - s.world.now) / DAY_MS).toBeGreaterThanOrEqual(15)

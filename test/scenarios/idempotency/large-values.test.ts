@@ -58,7 +58,7 @@ describe.skipIf(dynamodbMissing)('values that are kept beside the head, while on
     const [a, b, c] = [await s.actorAtWork(), await s.actorAtWork(), await s.actorAtWork()]
     const run = (actor: Actor, fails: boolean) =>
       outcome(
-        withIdempotency({ ...options(actor), onCrash: 'hold' }, async (operation) => {
+        withIdempotency({ ...options(actor), onCrash: 'hold', onError: 'retry' }, async (operation) => {
           await operation.checkpoint('charge', receipt)
           if (fails) throw new Error('no courier')
           return 'sent'

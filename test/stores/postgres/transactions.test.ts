@@ -216,9 +216,9 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
         .begin(({ within }) => complete('paid', { within }).then(() => Promise.reject(new Error('booked already'))))
         .catch(() => ({ result: 'paid' }))
     }
-    await expect(p.call(() => AbortSignal.abort().throwIfAborted(), { onCrash: 'hold', leaseMs: 2000 })).rejects.toThrow(
-      /aborted/,
-    )
+    await expect(
+      p.call(() => AbortSignal.abort().throwIfAborted(), { onCrash: 'hold', onError: 'retry', leaseMs: 2000 }),
+    ).rejects.toThrow(/aborted/)
     await expect(p.call(() => 'again', { onCrash: { reconcile }, waitMs: 60_000 })).rejects.toMatchObject({
       code: 'TRANSACTION_REFUSED',
     })
