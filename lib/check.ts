@@ -146,7 +146,8 @@ export function refuseCallback(fn: { readonly length: number }, args: readonly u
   if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
-const CALLS_BACK = 'takes a callback. Return a promise instead, and declare it async.'
+const CALLS_BACK =
+  'takes a callback. Wrap an async function that returns its result and throws its errors, and call back from outside.'
 
 /**
  * A rest parameter or a default value hides a callback from `length`: then it shows by what the function returns at once. Lambda on Node 22
@@ -161,8 +162,8 @@ export function refuseLateCallback<R>(returned: R, args: readonly unknown[]): R 
  * A handler of Express or `node:http` answers through its second argument. None of that is stored: a repeated request would get no answer,
  * nor would one that a held lock turns away.
  */
-function refuseServerResponse(args: readonly unknown[]): void {
-  if (args.some((arg) => isObject(arg) && typeof arg['writeHead'] === 'function'))
+function refuseServerResponse(args: readonly unknown[], method = 'writeHead'): void {
+  if (args.some((arg) => isObject(arg) && typeof arg[method] === 'function'))
     throw configInvalid(
       'fn',
       'answers through a web server’s response, which can’t be stored. Use fetchIdempotency of alonce/http, or wrap what it calls.',
@@ -177,4 +178,7 @@ export function refuseFramework({ length }: { readonly length: number }, args: r
   const responseIn = (arg: unknown): unknown =>
     isObject(arg) && 'request' in arg && (arg['res'] ?? (length > 1 ? arg['raw'] : undefined))
   refuseServerResponse(args.map(responseIn))
+  // A call of gRPC, and the stream that Lambda gives to a handler within `streamifyResponse`.
+  refuseServerResponse(args, 'sendMetadata')
+  refuseServerResponse(args, 'setContentType')
 }

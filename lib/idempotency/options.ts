@@ -13,14 +13,16 @@ import { type Codec, jsonCodec } from './result-encoding.ts'
 
 export type ErrorPolicy = 'retry' | 'store' | 'hold'
 
-/** How an operation is made idempotent. `A` is what the key, scope and fingerprint are computed from: the arguments. */
-export interface IdempotencyOptions<A extends readonly unknown[] = readonly unknown[]> {
+/** How an operation is made idempotent. `A` is what the key, scope and fingerprint are computed from: the arguments. `R` is the result. */
+// biome-ignore lint/suspicious/noExplicitAny: where the result's type is not known, `unknown` would refuse `result.ok`.
+export interface IdempotencyOptions<A extends readonly unknown[] = readonly unknown[], R = any> {
   readonly store: Store
   /** Names the operation, for good: two operations never share a record. At most 128 characters. */
   readonly operation: string
   /**
    * Names the request: a function of the arguments, such as `(event) => event.paymentId`. (A text would make all calls one.) A part
-   * that is `undefined` or `null` is a missing key (`onMissingKey`).
+   * that is `undefined` or `null` is a missing key (`onMissingKey`). Never change what it returns, nor add or drop `scope`, while
+   * requests can be repeated: records and downstream keys would be others.
    */
   readonly key: (...args: A) => KeyPart
   /** Tenant or caller: the same key in two scopes is two operations. A function, as `key`; when it returns `undefined`, the key is missing. */
@@ -63,8 +65,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    * next call runs (under `onCrash: 'hold'` or `reconcile` only with `onError: 'retry'`). `undefined` is no answer: the result is kept,
    * and a process warning tells. Default: every result is kept.
    */
-  // biome-ignore lint/suspicious/noExplicitAny: what the function returns, which is not known here; `unknown` would refuse `result.ok`.
-  readonly storeWhen?: ((result: any) => boolean) | undefined
+  readonly storeWhen?: ((result: R) => boolean) | undefined
   /**
    * What an error of the function means. `retry`: the record is given back, the next call runs. `store`: the error is final and thrown
    * again, with its name, message, `code`, `statusCode`, `expose` and `headers`; errors of Alonce and aborts (`AbortError`) are never
@@ -158,7 +159,7 @@ export function planOf<A extends readonly unknown[]>(options: IdempotencyOptions
     timeoutMs: rounded('timeoutMs', options.timeoutMs, [1, MAX_LEASE_MS]),
     waitMs: rounded('waitMs', options.waitMs, [0, MAX_WAIT_MS]) ?? 0,
     signal: abortSignal('signal', options.signal),
-    retainMs: rounded('retainMs', options.retainMs, [1, MAX_RETAIN_MS]) ?? DAY_MS,
+    retainMs: retentionOf(options.retainMs, store),
     storeWhen: synchronous('storeWhen', options.storeWhen, 'a function of the result'),
     ...failurePolicy(options),
     ...crashPolicy(options.onCrash),
@@ -248,6 +249,13 @@ export function unrejected<T>(value: T): T {
 /** A fraction of a millisecond, of a computed time, is rounded up. */
 const rounded = (option: string, ms: number | undefined, range: Range): number | undefined =>
   wholeNumber(option, typeof ms === 'number' ? Math.ceil(ms) : ms, range)
+
+function retentionOf(given: number | undefined, { capabilities }: Store): number {
+  const retainMs = rounded('retainMs', given, [1, MAX_RETAIN_MS]) ?? DAY_MS
+  if (retainMs > (capabilities.maxRetainMs ?? retainMs))
+    throw configInvalid('retainMs', 'is longer than the store keeps results. A quorum’s keepMs must be two days more.')
+  return retainMs
+}
 
 /** People can do without a label, and the request can't wait: one that can't be made is left out. */
 function labelOf<A extends readonly unknown[]>(given: IdempotencyOptions<A>['label']): Plan['label'] {

@@ -73,7 +73,9 @@ function decorator(name: string, wrap: (method: Method) => Method): AsyncMethodD
       return withMetadata(first as Method, wrap)
     }
     if (typeof descriptor?.value !== 'function') throw misplaced(name, descriptor?.get ? 'accessor' : 'field or class')
-    return { ...descriptor, value: withMetadata(descriptor.value, wrap) }
+    // In place: `applyDecorators` of NestJS 11 drops what a decorator returns.
+    descriptor.value = withMetadata(descriptor.value, wrap)
+    return descriptor
   }
   return decorate as AsyncMethodDecorator<Any[]>
 }

@@ -9,6 +9,8 @@ const MAX_EXPRESSION_CHARS = 1024
 const LITERAL = /'[^']*'|`[^`]*`/g
 /** `['user', 'id']` is a list of two texts, where `["user", "id"]` selects two members. */
 const ONLY_TEXTS = /(^|(?<!\|)\|)\s*'\s*$|(?<!contains\(\s*)[[{](\s*((\w+|"[^"]*")\s*:\s*)?'\s*,?)+[\]}]/
+/** These functions of Powertools change what they are given, and the handler would get the event in another order. */
+const IN_PLACE = /\b(sort|reverse)\s*\(/
 /** What `powertools_base64` makes of bytes that are no UTF-8: different ones become the same text. */
 const UNDECODED = '\ufffd'
 
@@ -25,7 +27,8 @@ const UNDECODED = '\ufffd'
  */
 export function jmespath(expression: string): (event: unknown) => KeyPart {
   const customFunctions = new PowertoolsFunctions()
-  const find = (event: unknown): unknown => search(expression, event as Searched, { customFunctions })
+  const copied = IN_PLACE.test(expression) ? structuredClone : (event: unknown) => event
+  const find = (event: unknown): unknown => search(expression, copied(event) as Searched, { customFunctions })
   checkExpression(expression, find)
   return (event) => {
     try {

@@ -19,7 +19,7 @@ import type { KeyPart } from '../records/key.ts'
  */
 export function makeIdempotent<This, A extends unknown[], R>(
   fn: (this: This, ...args: A) => R,
-  options: IdempotencyOptions<A>,
+  options: IdempotencyOptions<A, NoInfer<Awaited<R>>>,
 ): (this: This, ...args: A) => Promise<Awaited<R>> {
   checkOnce(fn, 'fn')
   const plan = planOf(options)

@@ -69,6 +69,8 @@ export interface Capabilities {
   readonly minLeaseMs: number
   /** The largest encoded result, in bytes. */
   readonly maxResultBytes: number
+  /** A longer `retainMs` is refused with `CONFIG_INVALID`. Milliseconds. Default: no limit of the store's. */
+  readonly maxRetainMs?: number | undefined
 }
 
 export function storeOption(store: Store | undefined): Store {

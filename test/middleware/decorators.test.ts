@@ -113,3 +113,10 @@ async function run(command: string, args: readonly string[]): Promise<string> {
 
 const printedBy = async (file: string): Promise<unknown> =>
   JSON.parse(await run(process.execPath, ['--conditions=@alonce/source', file]))
+
+test('a decorator works for a caller that drops what it returns, as applyDecorators of NestJS 11 does', async () => {
+  let charges = 0
+  const descriptor = { value: async () => ++charges }
+  Idempotent({ store: memoryStore(), operation: 'charge', key: () => 'p1' })({}, 'charge', descriptor)
+  expect([await descriptor.value(), await descriptor.value()]).toEqual([1, 1])
+})

@@ -122,3 +122,13 @@ test('I42 bytes that are no UTF-8 are refused: different ones would be one key, 
   const key = () => jmespath('powertools_base64(key)')({ key: Buffer.of(0, 201).toString('base64') })
   expect(key).toThrow(expect.objectContaining({ code: 'KEY_INVALID' }))
 })
+
+test.each(['sort(accounts)', 'reverse(accounts)', 'sort_by(legs, &id)', 'merge(legs[0], legs[1])', 'accounts[::-1]'])(
+  '%s leaves the event as it is',
+  (expression) => {
+    const transfer = () => ({ accounts: ['zoe', 'ann'], legs: [{ id: 2 }, { id: 1 }] })
+    const event = transfer()
+    jmespath(expression)(event)
+    expect(event).toEqual(transfer())
+  },
+)

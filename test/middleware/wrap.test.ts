@@ -207,3 +207,11 @@ test('I53 withLock refuses the context of a durable function, as withIdempotency
   await expect(withLock(own, () => 1)).rejects.toMatchObject(refused)
   await expect(withIdempotency({ ...own, operation: 'pay' }, () => 1)).rejects.toMatchObject(refused)
 })
+
+test.each<[string, unknown[]]>([
+  ['gRPC', [{ sendMetadata: () => undefined }, () => undefined]],
+  ['a streamed response of Lambda', [{}, { setContentType: () => undefined }, context]],
+])('a handler of %s, whose answer can’t be stored, is refused before it runs', async (_, args) => {
+  const handler = makeIdempotent(async (..._args: unknown[]) => expect.unreachable(), { ...options(), key: (..._args) => 'p1' })
+  await expect(handler(...args)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
+})

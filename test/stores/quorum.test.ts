@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import pg from 'pg'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { AlonceError, acquireLock, withIdempotency, withLock } from '../../lib/index.ts'
+import { AlonceError, acquireLock, makeIdempotent, withIdempotency, withLock } from '../../lib/index.ts'
 import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
 import { quorumRows, quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows } from '../../lib/stores/redis.ts'
@@ -186,6 +186,9 @@ describe('the port', () => {
     expect(() => quorumStore([a, b, b])).toThrow(refused('members'))
     expect(() => quorumStore([quorumStore([a, b, c]), b, c] as never)).toThrow(/not stores/)
     expect(() => quorumStore([a, b, c], { keepMs: 1000 })).toThrow(refused('keepMs'))
+    const keeping = (days: number) => ({ store: quorumStore([a, b, c], { keepMs: days * DAY_MS }), operation: 'o', key: () => 1 })
+    expect(() => makeIdempotent(() => 1, keeping(2))).toThrow(refused('retainMs'))
+    expect(() => makeIdempotent(() => 1, keeping(3))).not.toThrow()
     expect(() => quorumStore([a, b, c], { requestTimeoutMs: 0 })).toThrow(refused('requestTimeoutMs'))
     expect(() => quorumStore([a, b, c], { requestTimeoutMs: 500, totalTimeoutMs: 100 })).toThrow(refused('totalTimeoutMs'))
     expect(() => quorumStore([a, b, c], { keep: 3 } as never)).toThrow(refused('keep'))

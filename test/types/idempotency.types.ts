@@ -152,3 +152,11 @@ export const m8 = makeIdempotent(async (order: Order) => order, { store, operati
 export const m9: Promise<string> = withIdempotency({ store, operation: 'x', key: 'k' }, async () => 1)
 // @ts-expect-error a shorter call than the function's
 export const m10 = charge()
+
+makeIdempotent(async (_id: string) => ({ statusCode: 200 }), {
+  store,
+  operation: 'charge',
+  key: (id) => id,
+  // @ts-expect-error it gets the result, not a status as behind HTTP
+  storeWhen: (status) => status < 500,
+})

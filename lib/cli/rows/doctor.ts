@@ -58,7 +58,7 @@ function spreadFinding(times: readonly Interval[]): Finding {
   return {
     check,
     severity: 'warning',
-    found: `the members' clocks are ${durationText(apartMs)} apart: a dead holder's lock is free that much later`,
+    found: `the members' clocks are ${durationText(apartMs)} apart: a dead holder's lock is free that much later, and a living one may lose its lease that much sooner`,
     remedy: 'Synchronize them with NTP.',
   }
 }

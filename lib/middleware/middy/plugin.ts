@@ -1,6 +1,7 @@
 import type middy from '@middy/core'
 import { callable } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
+import { isPromise } from '../../events.ts'
 import { type Ending, endAll, isMiddysTimeout, isStillRunning, type MiddyRequest, registryOf, type Trace } from './request.ts'
 
 /** The second argument of middy, as the installed major knows it. */
@@ -103,7 +104,8 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
     initial: response,
     onSet: (value) => {
       if (!Object.hasOwn(request, 'earlyResponse')) trace.answered = true
-      return unwrap(value)
+      // A query of an ORM runs each time that somebody waits for it.
+      return isPromise(value) ? Promise.resolve(value) : unwrap(value)
     },
   })
   define(request, 'error', {

@@ -84,6 +84,8 @@ export function take(request: MiddyRequest, taken: Taken): void {
  */
 export async function endReturned(request: MiddyRequest, by: symbol): Promise<void> {
   const value = await resultOf(() => request.response)
+  // A query of an ORM would run again when middy waits for it.
+  if (value !== request.response) request.response = value
   const mine = takeOut(request, by)
   if (!mine) return
   // A time-out's answer is not the handler's.

@@ -15,7 +15,7 @@ const OPTIONS = ['client', 'table', 'requestTimeoutMs', 'totalTimeoutMs', 'runti
  * Records in a table of PostgreSQL, which `alonce table create --store postgres://…` makes, or a migration with `postgresTable()`.
  *
  * @example
- * const store = postgresStore({ client: new Pool({ connectionString: process.env.DATABASE_URL }) })
+ * const store = postgresStore({ client: new Pool({ connectionString: process.env.DATABASE_URL }).on('error', console.error) })
  * const chargeOnce = makeIdempotent(charge, { store, operation: 'charge', key: (payment) => payment.id })
  *
  * @throws AlonceError `CONFIG_INVALID`

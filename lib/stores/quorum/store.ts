@@ -123,6 +123,7 @@ class MajorityClock extends ServerClock {
 export class QuorumRows implements Rows {
   readonly name: string
   readonly maxBodyBytes: number
+  readonly maxRetainMs: number
   readonly #quorum: Quorum & { readonly clock: MajorityClock }
   /** Who changed a key last may do so again in one round trip. */
   readonly #proposers = new Map<string, Proposer>()
@@ -133,6 +134,8 @@ export class QuorumRows implements Rows {
     this.name = `quorum of ${members.map(({ name }) => name).join(', ')}`
     // What a majority can hold.
     this.maxBodyBytes = (sizes[majority - 1] ?? 0) - HEAD_BYTES
+    // A row stays a day longer than its result. The second day keeps `swap` from taking a begin and refusing its completion.
+    this.maxRetainMs = options.ages.keepMs - 2 * DAY_MS
     this.#quorum = { ...options, name: this.name, members, majority, clock: new MajorityClock(options.runtime.clock, 1) }
   }
 

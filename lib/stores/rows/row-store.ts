@@ -70,7 +70,11 @@ class RowStore implements Store {
     const maxResultBytes = Math.floor(((rows.maxBodyBytes ?? Number.POSITIVE_INFINITY) - MAX_HEAD_BYTES) * 0.75)
     const clock = new ServerClock(runtime.clock, 1)
     this.name = rows.name
-    this.capabilities = { minLeaseMs: 100, maxResultBytes: Math.min(MAX_RESULT_BYTES, maxResultBytes) }
+    this.capabilities = {
+      minLeaseMs: 100,
+      maxResultBytes: Math.min(MAX_RESULT_BYTES, maxResultBytes),
+      maxRetainMs: rows.maxRetainMs,
+    }
     this.runtime = runtime
     const activity = new Activity(runtime.clock)
     rows.watch?.((rest) => activity.note(rest))

@@ -13,6 +13,8 @@ export interface Rows {
   readonly name: string
   /** The longest body that a row can have, in bytes. Default: whatever a record may need, about 8 MB. */
   readonly maxBodyBytes?: number | undefined
+  /** The longest `retainMs` that the rows can keep to, in milliseconds. Default: any. */
+  readonly maxRetainMs?: number | undefined
   /** The client may choose its database by who calls it: what one caller has seen then says nothing to another. */
   readonly followsCaller?: boolean | undefined
   load(key: string): Promise<Seen>

@@ -690,12 +690,12 @@ test('L36 a map over an iterator is as lazy as a generator, and is refused', asy
   await expect(withIdempotency({ ...own(), key: 'p1' }, payAll)).rejects.toEqual(configInvalid('fn'))
 })
 
-test('I38 promises in arrays within arrays are waited for, and their failure is the operation’s', async () => {
+test('promises in arrays within arrays are waited for, and their failure is the operation’s', async () => {
   const payAll = () => Promise.all([['ann'], ['bob']].map((names) => names.map((name) => Promise.reject(new Error(name)))))
   await expect(withIdempotency({ ...own(), key: 'p1' }, payAll)).rejects.toThrow('ann')
 })
 
-test('I38 a promise is not given to a codec for a result', async () => {
+test('a promise is not given to a codec for a result', async () => {
   const codec = { id: 'own', encode: (value: unknown) => Buffer.from(JSON.stringify(value)), decode: () => 1 }
   await expect(storedValue(Promise.resolve(1), codec, 100)).rejects.toMatchObject({ code: 'RESULT_NOT_SERIALIZABLE' })
 })

@@ -1,10 +1,25 @@
 import { isAlonceError } from 'alonce'
-import { idempotent, locked } from 'alonce/middy'
+import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { outcome, work } from '../idempotency/stage.ts'
 import { hosts, open, payment, throwing } from './stage.ts'
 
 describe.each(hosts)('failures on $name under middy $major', (host) => {
+  test.each(['runs unprotected', 'is answered by a later after'])('a lazy query runs once where it %s', async (how) => {
+    const s = await open(host)
+    let rows = 0
+    // biome-ignore lint/suspicious/noThenProperty: as a query of Knex or Drizzle, which runs whenever somebody waits for it.
+    const insert = () => ({ then: (resolve: (rows: number) => void) => resolve(++rows) })
+    const chain =
+      how === 'runs unprotected'
+        ? s.middy().use(idempotent({ ...s.once, key: () => undefined, onMissingKey: 'run-unprotected' }))
+        : s
+            .middy(aloncePlugin())
+            .use(idempotent(s.once))
+            .after(({ response }) => response)
+    expect([await s.call(chain.handler(insert as never), payment('p1')), rows]).toEqual([1, 1])
+  })
+
   test('I5 a rejected duplicate touches no record, in onError too', async () => {
     const s = await open(host)
     const job = work()
