@@ -85,7 +85,7 @@ export class Session {
 
   noRecord(key: RecordKey, { description }: Backend): number {
     const spelling = key.startsWith('lock/')
-      ? 'A part that is not a string begins with "=": account/=7.'
+      ? 'A part that is not a string begins with "=": account/=7. A slash within a part is %2F.'
       : 'If the operation has a scope, add --scope. If its key is not a string, add --key-json.'
     return this.nothing(
       `There is no record ${key} in ${description}. It was never used, it has expired and was deleted, or it has another key. ${spelling}`,

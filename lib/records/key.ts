@@ -113,7 +113,7 @@ function scalar(part: KeyPart): string {
       if (Number.isInteger(part) && !Number.isSafeInteger(part))
         throw new AlonceError(
           'KEY_INVALID',
-          'A key may not contain an integer beyond 2^53, which may have been another one: use a string.',
+          'A key may not contain an integer beyond 2^53, which may have been another one. Parse it as a string: String(id) is too late.',
         )
       if (Number.isFinite(part)) return String(part)
       throw new AlonceError('KEY_INVALID', `A key may not contain ${part}.`)

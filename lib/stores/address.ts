@@ -25,6 +25,7 @@ export interface QuorumAddress {
   readonly kind: 'quorum'
   readonly name: string
   readonly members: readonly MemberAddress[]
+  readonly keepMs: number | undefined
 }
 
 /** What has rows. */
@@ -84,13 +85,15 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
   raft: (text) => raftAddress(text, 'raft'),
   rafts: (text) => raftAddress(text, 'rafts'),
   quorum: (text) => {
-    const urls = text.slice('quorum:'.length).split(/\s+/)
+    const [, keep, rest = ''] = /^\s*(?:keepMs=(\d+)\s)?(.*)$/s.exec(text.slice('quorum:'.length)) ?? []
+    const keepMs = keep === undefined ? undefined : Number(keep)
+    const urls = rest.split(/\s+/)
     const members = urls.filter((url) => url !== '').map(addressOf)
     const databases = members.filter(
       (member) => member.kind === 'sqlite' || member.kind === 'postgres' || member.kind === 'redis',
     )
     if (members.length > 0 && databases.length === members.length)
-      return { kind: 'quorum', name: `quorum of ${databases.map(({ name }) => name).join(', ')}`, members: databases }
+      return { kind: 'quorum', name: `quorum of ${databases.map(({ name }) => name).join(', ')}`, members: databases, keepMs }
     throw invalid('must have databases in its quorum, and spaces between them: "quorum: postgres://… redis://… sqlite:…".')
   },
 }

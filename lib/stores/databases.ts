@@ -57,7 +57,10 @@ export async function openDatabase(address: DatabaseAddress, options: RowStoreOp
   return { kind, name, rows, store: rowStore(rows, options), ...connected }
 }
 
-async function openQuorum({ kind, name, members: addresses }: QuorumAddress, options: RowStoreOptions): Promise<Database> {
+async function openQuorum(
+  { kind, name, members: addresses, keepMs }: QuorumAddress,
+  options: RowStoreOptions,
+): Promise<Database> {
   const { quorumRows, quorumStore } = await import('./quorum/store.ts')
   const members = await Promise.all(addresses.map((address) => openDatabase(address, options)))
   const all = members.map(({ rows }) => rows)
@@ -65,5 +68,6 @@ async function openQuorum({ kind, name, members: addresses }: QuorumAddress, opt
   const close = async (): Promise<void> => {
     await Promise.all(members.map((member) => member.close()))
   }
-  return { kind, name, members, rows: quorumRows(all, { requestTimeoutMs, runtime }), store: quorumStore(all, options), close }
+  const rows = quorumRows(all, { requestTimeoutMs, runtime, keepMs })
+  return { kind, name, members, rows, store: quorumStore(all, { ...options, keepMs }), close }
 }

@@ -247,6 +247,8 @@ describe('doctor finds what is wrong', () => {
     await client.query('ROLLBACK')
     expect((await type({}, 'purge', '--store', url)).out).toBe('Deleted 10001 old records.\n')
     expect(Object.keys(await wrongWith(url))).toEqual(['postgres.durability'])
+    await client.query(`ALTER TABLE ${table} SET UNLOGGED`)
+    expect(await wrongWith(url)).toMatchObject({ 'postgres.table': { severity: 'error' } })
   })
 
   test.skipIf(serverMissing('redis'))('Redis: what it may forget, and a replica', async () => {
@@ -300,3 +302,16 @@ test.skipIf(!existsSync('/dev/full'))(
     expect(ended).toMatchObject({ status: 1, stderr: expect.stringContaining('ENOSPC') })
   },
 )
+
+test('the URL of a quorum carries its keepMs', async () => {
+  const store = await openStore(`quorum: keepMs=${3 * DAY_MS} ${[1, 2, 3].map(() => STORES.sqlite.url()).join(' ')}`)
+  onTestFinished(() => store.close())
+  const forever = {
+    type: 'once.begin',
+    key: onceKey('charge', { key: 'p1' }),
+    owner: 'A',
+    leaseMs: 100,
+    retainMs: 9 * DAY_MS,
+  } as const
+  await expect(store.execute(forever)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'keepMs' })
+})

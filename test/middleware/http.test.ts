@@ -34,6 +34,8 @@ describe('options are checked when the handler is made', () => {
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: 500 as never })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: ((response: Response) => response.ok) as never })],
     ['methods', () => httpIdempotency(fine, { ...valid, methods: [] })],
+    ['methods', () => httpIdempotency(fine, { ...valid, methods: ['*'] })],
+    ['methods', () => httpIdempotency(fine, { ...valid, methods: ['ANY'] })],
     ['header', () => httpIdempotency(fine, { ...valid, header: 'Idempotency Key' })],
     ['methods', () => httpIdempotency(fine, { ...valid, methods: 'POST' as never })],
     ['omitHeaders', () => httpIdempotency(fine, { ...valid, omitHeaders: ['a:b'] })],

@@ -26,7 +26,9 @@ const LONG_OPEN_S = 10
 
 const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_recovery()::text AS replica, to_regclass($1)::text AS found,
   current_setting('fsync') AS fsync, current_setting('synchronous_commit') AS commits,
-  (SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'async')::text AS followers`
+  (SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'async')::text AS followers,
+  (current_setting('synchronous_standby_names') <> '')::text AS standbys,
+  (SELECT relpersistence::text FROM pg_class WHERE oid = to_regclass($1)) AS persistence`
 
 const OF_TABLE = (table: string) => `SELECT
   array_to_string(ARRAY(SELECT p FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) p
@@ -49,7 +51,7 @@ export async function postgresFindings({ client, table = 'alonce' }: Postgres): 
   return [...about, ...(await tableFindings(ask, table))]
 }
 
-function serverFindings({ version, replica, fsync, commits, followers }: Answer): readonly Finding[] {
+function serverFindings({ version, replica, fsync, commits, followers, standbys }: Answer): readonly Finding[] {
   const found = `PostgreSQL ${version}`
   const isDurable = fsync === 'on' && commits !== 'off'
   return [
@@ -69,21 +71,29 @@ function serverFindings({ version, replica, fsync, commits, followers }: Answer)
           found: `${fsync === 'on' ? 'synchronous_commit' : 'fsync'} is off: a crash takes back the last commits, and a lock is granted twice`,
           remedy: fsync === 'on' ? 'ALTER ROLE CURRENT_USER SET synchronous_commit = on' : 'Set fsync = on in postgresql.conf.',
         },
-    ...(Number(followers) > 0
+    ...(Number(followers) > 0 || (standbys === 'true' && commits === 'local')
       ? [
           {
             check: 'postgres.replicas',
             severity: 'warning',
             found: 'there are asynchronous replicas: a failover to one forgets the last commits',
-            remedy: 'Make the one that takes over synchronous (synchronous_standby_names), or check fences where it matters.',
+            remedy:
+              'Make the one that takes over synchronous (synchronous_standby_names, synchronous_commit = on), or check fences where it matters.',
           } as const,
         ]
       : []),
   ]
 }
 
-function tableFinding({ found }: Answer, table: string): Finding {
+function tableFinding({ found, persistence }: Answer, table: string): Finding {
   const check = 'postgres.table'
+  if (persistence === 'u')
+    return {
+      check,
+      severity: 'error',
+      found: `the table ${table} is unlogged: a crash empties it`,
+      remedy: `ALTER TABLE ${table} SET LOGGED`,
+    }
   if (found !== null) return { check, severity: 'ok', found: `the table ${table} is there` }
   return { check, severity: 'error', found: `there is no table ${table}`, remedy: 'Run: alonce table create' }
 }

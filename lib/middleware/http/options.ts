@@ -1,4 +1,4 @@
-import { STATUS_CODES } from 'node:http'
+import { METHODS, STATUS_CODES } from 'node:http'
 import { readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { askHook } from '../../events.ts'
@@ -20,7 +20,7 @@ export interface HttpIdempotencyOptions<Q>
    * Default: method, path, query and body.
    */
   readonly fingerprint?: ((request: Q, body: Uint8Array) => Payload) | undefined
-  /** Which responses are stored; after another one the record is given back, and the next request runs. Default: all but those
+  /** Which responses are stored; after another one the next request runs, unless `onCrash` holds failures. Default: all but those
    * that depend on the caller or on the moment: 401, 403, 407, 408, 409, 423, 425, 429 and 5xx. */
   readonly storeWhen?: ((statusCode: number) => boolean) | undefined
   /**
@@ -81,12 +81,11 @@ export function httpSettings<Q>(options: HttpIdempotencyOptions<Q>): HttpSetting
   if ('predecessor' in options) throw configInvalid('predecessor', 'is not an option of HTTP: use makeIdempotent meanwhile.')
   const { header, methods, fingerprint, storeWhen, omitHeaders, statuses, documentationUrl, ...rest } = options
   for (const [name, given] of Object.entries({ fingerprint, storeWhen })) synchronous(name, given)
-  if (methods?.length === 0) throw configInvalid('methods', 'is empty: no request would be protected.')
   return {
     plan: planOf<[request: Q]>({ ...rest, key: () => undefined }),
     fingerprint: fingerprint as HttpSettings['fingerprint'],
     header: tokens('header', [header ?? 'Idempotency-Key'])[0] as string,
-    methods: new Set(tokens('methods', methods ?? ['POST', 'PATCH']).map((method) => method.toUpperCase())),
+    methods: methodsOf(methods),
     stores: judge(storeWhen),
     omitted: new Set(['set-cookie', ...tokens('omitHeaders', omitHeaders ?? CREDENTIALS).map((name) => name.toLowerCase())]),
     statuses: { ...STATUSES, ...checkedStatuses(statuses) },
@@ -103,6 +102,12 @@ export function planFor({ plan, fingerprint }: HttpSettings, { key, request, ori
     onMissingKey: key.is === 'given' ? 'reject' : plan.onMissingKey,
     fingerprint: () => (fingerprint ? unrejected(fingerprint(original, request.body)) : defaultFingerprint(request)),
   }
+}
+
+function methodsOf(given: readonly string[] | undefined): ReadonlySet<string> {
+  const methods = tokens('methods', given ?? ['POST', 'PATCH']).map((method) => method.toUpperCase())
+  if (methods.length > 0 && methods.every((method) => METHODS.includes(method))) return new Set(methods)
+  throw configInvalid('methods', 'must name each method that is to be protected, such as ["POST", "PATCH", "PUT"].')
 }
 
 function tokens(option: string, given: readonly string[]): readonly string[] {

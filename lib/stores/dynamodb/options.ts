@@ -1,5 +1,5 @@
 import type { DynamoDBClientConfig } from '@aws-sdk/client-dynamodb'
-import { flag, wholeNumber } from '../../check.ts'
+import { flag, refuseUnknown, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { isLambda, type Runtime, systemRuntime } from '../../runtime.ts'
 
@@ -47,8 +47,22 @@ const TABLE = /^[\w.-]{3,255}$/
 const TABLE_ARN = /^arn:[\w-]+:dynamodb:[\w-]+:\d{12}:table\/[\w.-]{3,255}$/
 const NAMESPACE = /^[\w.-]{1,64}$/
 
+const NAMES: readonly (keyof DynamoDBStoreOptions)[] = [
+  'tableName',
+  'namespace',
+  'client',
+  'clientConfig',
+  'clockGuardMs',
+  'requestTimeoutMs',
+  'totalTimeoutMs',
+  'maxAttempts',
+  'warmUp',
+  'runtime',
+]
+
 /** @throws AlonceError `CONFIG_INVALID` */
 export function dynamodbOptions(options: DynamoDBStoreOptions): Settings {
+  refuseUnknown(options, 'dynamodbStore', NAMES)
   const { tableName, namespace = 'default', client, clientConfig, runtime = systemRuntime } = options
   checkNames(tableName, namespace)
   if (client !== undefined && typeof client.send !== 'function') {

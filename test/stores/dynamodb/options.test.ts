@@ -35,3 +35,8 @@ describe('options of the DynamoDB store', () => {
     expect(dynamodbStore({ tableName: 'alonce' }).now()).toEqual({ earliest: -Infinity, latest: Infinity })
   })
 })
+
+test('an option of another store is refused: its records would be among those of another application', () => {
+  const make = () => dynamodbStore({ tableName: 'alonce', prefix: 'staging' } as never)
+  expect(make).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option: 'prefix' }))
+})
