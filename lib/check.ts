@@ -99,8 +99,9 @@ const hasRunBut = (why: string): AlonceError =>
   new AlonceError('CONFIG_INVALID', `The function has run, and ${why}`, { option: 'fn', maybeApplied: true })
 
 export function refuseGenerator(value: unknown): void {
-  const isLazy = isGeneratorObject(value) || readable(() => Object(value)[Symbol.toStringTag]) === 'Iterator Helper'
-  if (isLazy) throw hasRunBut(RUNS_LATE)
+  const isLazy = (one: Record<PropertyKey, unknown>) =>
+    one[Symbol.toStringTag] === 'Iterator Helper' || ('pipe' in one && typeof one['subscribe'] === 'function')
+  if (isGeneratorObject(value) || readable(() => isLazy(Object(value)))) throw hasRunBut(RUNS_LATE)
 }
 
 /** Where the result is dropped, nobody would hear that a stream was never read to its end. */
@@ -179,6 +180,6 @@ export function refuseFramework({ length }: { readonly length: number }, args: r
     isObject(arg) && 'request' in arg && (arg['res'] ?? (length > 1 ? arg['raw'] : undefined))
   refuseServerResponse(args.map(responseIn))
   // A call of gRPC, and the stream that Lambda gives to a handler within `streamifyResponse`.
-  refuseServerResponse(args, 'sendMetadata')
-  refuseServerResponse(args, 'setContentType')
+  refuseServerResponse([args[0]], 'sendMetadata')
+  if (isObject(args[2]) && 'getRemainingTimeInMillis' in args[2]) refuseServerResponse([args[1]], 'setContentType')
 }

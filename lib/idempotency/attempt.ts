@@ -170,7 +170,7 @@ export class Attempt {
   }
 
   async #storeError(error: unknown): Promise<void> {
-    await this.checkpoints.settle()
+    if (!(await this.checkpoints.settle())) this.isInDoubt = true
     if (this.#mustStayHeld()) this.#leave('unknown')
     else await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
   }

@@ -101,7 +101,7 @@ export class Claim {
   /** What an error of the function or of a step means. Under a hold, nobody can vouch for work that was stopped in the middle. */
   policyFor(error: unknown): ErrorPolicy {
     const { hold, onError, onUnstorable } = this.call.plan
-    if (hold && (this.lease.hasEndedEarly || readable(() => comesOfAbort(error)))) return 'hold'
+    if (hold && (this.lease.hasEndedEarly || readable(() => hasRun(error) || comesOfAbort(error)))) return 'hold'
     if (!hasRun(error)) return onError(error)
     return onUnstorable === 'hold' ? 'store' : 'retry'
   }

@@ -99,8 +99,8 @@ function running(): AsyncLocalStorage<Running> {
 }
 
 /**
- * The operation that the calling code runs in. Call it before you put work into a queue: a job may start in the context of the one
- * before it, and would find that one's operation, and its downstream keys.
+ * The operation that the calling code runs in. Call it in the function's first line, and keep the handle: a queue, a callback of a pool
+ * or a promise of Bluebird may run code in the context of another call, where it would find that one's downstream keys.
  *
  * @throws AlonceError `CONFIG_INVALID` when there is none, or its function has ended
  */

@@ -76,7 +76,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /**
    * `retry` (default): when a lease ends without an outcome, the next call runs. `hold`: nobody runs until someone decides. A
    * `reconcile` function decides: the next call asks it what became of the attempt, before anything runs. With these two, a
-   * failure is no outcome either (an error, a 5xx, what `storeWhen` refuses), unless `onError` says that it is one.
+   * failure is no outcome either (an error, or a result that `storeWhen` refuses), unless `onError` says that it is one. A function
+   * there is asked about errors only.
    */
   readonly onCrash?: 'retry' | 'hold' | { readonly reconcile: Reconcile } | undefined
   /**

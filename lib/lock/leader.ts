@@ -110,7 +110,7 @@ async function lead(lock: LeasedLock, handler: LeaderHandler, request: LockReque
   told.catch(() => undefined) // thrown below, when the work has ended
   try {
     await runHolding(lock, async () => {
-      await resultOf(() => handler.onLeading(lock, over))
+      if (!over.aborted) await resultOf(() => handler.onLeading(lock, over))
       await untilAborted(request, over)
     })
   } catch (error) {

@@ -19,9 +19,9 @@ export interface Lock extends AsyncDisposable, Disposable {
   readonly name: string
   /** Larger than that of every earlier grant. Pass it to the resource, and let the resource refuse a smaller one. */
   readonly fence: Fence
-  /** The fence of each lock by its name, where several were taken together with `keys`; then `fence` and `owner` throw. */
+  /** The fence of each lock by its `name` (`account/=7`), where several were taken together with `keys`; then `fence` and `owner` throw. */
   readonly fences: { readonly [name: string]: Fence }
-  /** Each lock, where several were taken together; else this one. */
+  /** Each lock once, in the order of `keys`, where several were taken together; else this one. */
   readonly locks: readonly Lock[]
   /** The unguessable id of this grant. It is enough to release the lock: keep it out of logs. */
   readonly owner: string

@@ -18,7 +18,7 @@ const MAX_REQUEST_ID = 64
 
 export const MAX_KEYS = 25
 
-/** The locks that `key` names, in the one order in which everybody takes them. @throws AlonceError `KEY_MISSING`, `KEY_INVALID` */
+/** The locks that `key` names, each once. @throws AlonceError `KEY_MISSING`, `KEY_INVALID` */
 export function lockRequests<A extends readonly unknown[]>(
   settings: LockSettings<A>,
   key: KeyPart,
@@ -37,7 +37,7 @@ export function lockRequests<A extends readonly unknown[]>(
   if (!several) return [requestFor(key)]
   if (!Array.isArray(key)) throw new AlonceError('KEY_INVALID', 'What "keys" returns must be an array of keys.')
   const byName = new Map(key.map(requestFor).map((request) => [request.name, request]))
-  const [first, ...others] = [...byName.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
+  const [first, ...others] = byName.values()
   if (!first) throw new AlonceError('KEY_MISSING', '"keys" names no lock. Give it at least one key.')
   if (others.length >= MAX_KEYS)
     throw new AlonceError('KEY_INVALID', `"keys" names ${byName.size} locks; at most ${MAX_KEYS} can be taken together.`)

@@ -28,9 +28,10 @@ export async function acquireAll(requests: Requests): Promise<Acquisition> {
       await giveBack(taken)
       return refused
     }
-    const [only, ...others] = taken.sort((a, b) => (a.name < b.name ? -1 : 1))
+    const asked = requests.flatMap(({ name }) => taken.filter((lock) => lock.name === name))
+    const [only, ...others] = asked
     if (only && others.length === 0) return { lock: only }
-    const lock = new LockSet(taken)
+    const lock = new LockSet(asked)
     lock.assertHeld() // the first ones may have been lost while we waited for the last
     return { lock }
   } catch (error) {
@@ -41,7 +42,7 @@ export async function acquireAll(requests: Requests): Promise<Acquisition> {
 
 async function takeAll(requests: Requests, taken: HeldLock[]): Promise<Refused | undefined> {
   const sinceMs = monotonic(requests[0])
-  for (const request of requests) {
+  for (const request of requests.toSorted((a, b) => (a.name < b.name ? -1 : 1))) {
     const waitMs = Math.max(0, request.waitMs - elapsedMs(request, sinceMs))
     const outcome = await acquire({ ...request, waitMs })
     if (outcome.held) return { held: outcome.held, request }

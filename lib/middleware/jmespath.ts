@@ -9,10 +9,24 @@ const MAX_EXPRESSION_CHARS = 1024
 const LITERAL = /'[^']*'|`[^`]*`/g
 /** `['user', 'id']` is a list of two texts, where `["user", "id"]` selects two members. */
 const ONLY_TEXTS = /(^|(?<!\|)\|)\s*'\s*$|(?<!contains\(\s*)[[{](\s*((\w+|"[^"]*")\s*:\s*)?'\s*,?)+[\]}]/
-/** These functions of Powertools change what they are given, and the handler would get the event in another order. */
-const IN_PLACE = /\b(sort|reverse)\s*\(/
 /** What `powertools_base64` makes of bytes that are no UTF-8: different ones become the same text. */
 const UNDECODED = '\ufffd'
+
+/**
+ * Those of Powertools change what they are given, and the handler would get the event in another order. Whatever their types say,
+ * they are called with the list of their arguments.
+ */
+class Functions extends PowertoolsFunctions {
+  override funcSort(args: never): unknown[] {
+    return super.funcSort(copiesOf(args))
+  }
+
+  override funcReverse(args: never): string | unknown[] {
+    return super.funcReverse(copiesOf(args))
+  }
+}
+
+const copiesOf = (args: readonly unknown[]): never => args.map((arg) => (Array.isArray(arg) ? [...arg] : arg)) as never
 
 /**
  * A key function from a JMESPath expression over the first argument: the event, or a batch's record. Powertools' functions
@@ -26,9 +40,8 @@ const UNDECODED = '\ufffd'
  * makeIdempotent(charge, { store, operation: 'charge', key: jmespath('powertools_json(body).paymentId') })
  */
 export function jmespath(expression: string): (event: unknown) => KeyPart {
-  const customFunctions = new PowertoolsFunctions()
-  const copied = IN_PLACE.test(expression) ? structuredClone : (event: unknown) => event
-  const find = (event: unknown): unknown => search(expression, copied(event) as Searched, { customFunctions })
+  const customFunctions = new Functions()
+  const find = (event: unknown): unknown => search(expression, event as Searched, { customFunctions })
   checkExpression(expression, find)
   return (event) => {
     try {

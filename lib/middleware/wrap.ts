@@ -29,15 +29,14 @@ export function makeIdempotent<This, A extends unknown[], R>(
     refuseCallback(fn, args)
     return runOnce(plan, { args }, () => refuseLateCallback(fn.apply(this, args), args))
   }
-  // Lambda takes a function of three parameters for one with a callback, and refuses it.
   return Object.defineProperties(idempotent, {
     name: { value: fn.name, configurable: true },
-    length: { value: Math.min(fn.length, 2), configurable: true },
+    length: { value: lengthOf(fn), configurable: true },
   })
 }
 
 /** Lambda takes a handler with a third parameter for one that calls back, and refuses it. */
-const MAX_PARAMETERS = 2
+const lengthOf = ({ length }: { readonly length: number }): number => Math.min(length, 2)
 
 /**
  * Wraps `fn` so that each call runs under the lock that `key` makes of its arguments. Arguments, result and `this` stay as
@@ -76,7 +75,7 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
     return runUnder(entered, () => refuseLateCallback(fn.apply(this, args), args))
   }
   Object.defineProperty(locked, 'name', { value: fn.name, configurable: true })
-  Object.defineProperty(locked, 'length', { value: Math.min(fn.length, MAX_PARAMETERS), configurable: true })
+  Object.defineProperty(locked, 'length', { value: lengthOf(fn), configurable: true })
   if (settings.onHeld === 'skip' || SKIPS in fn) Object.defineProperty(locked, SKIPS, { value: true })
   return locked
 }

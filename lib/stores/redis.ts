@@ -162,7 +162,8 @@ class HashRows implements Rows {
 }
 
 function connection(client: Ioredis | NodeRedis): Connection {
-  const keyPrefix = String(Reflect.get(client?.options ?? {}, 'keyPrefix') ?? '')
+  // A pool of `redis` has no `options`.
+  const keyPrefix = String(Object(client?.options).keyPrefix ?? Object(client)._keyPrefix ?? '')
   if (client && 'call' in client && typeof client.call === 'function') {
     return {
       keyPrefix,

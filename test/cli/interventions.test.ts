@@ -228,6 +228,14 @@ describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
     expect(await call()).toBe('made again')
   })
 
+  test('O14 with --completed leaves alone what is stuck: an erasure must not end a hold', async () => {
+    const cli = await newCli()
+    const key = onceKey('charge', { key: 7 })
+    await cli.write(key, runningFor(-HOUR, { hold: true }))
+    expect(await cli.run('forget', key, '--reason', 'x', '--completed', '--yes')).toMatchObject({ status: 4 })
+    expect(await cli.json<OnceView>('get', key)).toMatchObject({ state: 'stuck' })
+  })
+
   test('O14 with --yes leaves alone what has completed: it may have been stuck when the operator looked', async () => {
     const cli = await newCli()
     const key = onceKey('charge', { key: 7 })

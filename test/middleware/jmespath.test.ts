@@ -132,3 +132,7 @@ test.each(['sort(accounts)', 'reverse(accounts)', 'sort_by(legs, &id)', 'merge(l
     expect(event).toEqual(transfer())
   },
 )
+
+test('sort takes an event that has functions', () => {
+  expect(jmespath('sort(payees)')({ payees: ['b', 'a'], log: () => undefined })).toEqual(['a', 'b'])
+})

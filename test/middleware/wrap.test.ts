@@ -215,3 +215,23 @@ test.each<[string, unknown[]]>([
   const handler = makeIdempotent(async (..._args: unknown[]) => expect.unreachable(), { ...options(), key: (..._args) => 'p1' })
   await expect(handler(...args)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
 })
+
+test('a method of NestJS that gets the call of gRPC last, and returns its answer, runs', async () => {
+  const method = makeIdempotent(async (_id: string, _metadata: object, _call: object) => 'paid', {
+    ...options(),
+    key: (id) => id,
+  })
+  expect(await method('p1', { setContentType: () => undefined }, { sendMetadata: () => undefined })).toBe('paid')
+})
+
+test('L36 an Observable is refused: it would run after the release', async () => {
+  const observable = { pipe: () => undefined, subscribe: () => undefined }
+  await expect(withLock({ store: memoryStore(), key: 'k' }, () => observable)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+})
+
+test('several locks are handed over in the order of their keys', async () => {
+  const names = await withLock({ store: memoryStore(), keys: ['zoe', 'ann', 'zoe'] }, ({ locks }) =>
+    locks.map(({ name }) => name),
+  )
+  expect(names).toEqual(['zoe', 'ann'])
+})

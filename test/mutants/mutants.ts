@@ -498,14 +498,12 @@ const bugs = {
       replace: 'true',
     },
   ],
-  'lock/request.ts': [
+  'lock/several-keys.ts': [
     {
       name: 'several locks are taken in the caller’s order',
-      find: '.sort((a, b) => (a.name < b.name ? -1 : 1))',
+      find: '.toSorted((a, b) => (a.name < b.name ? -1 : 1))',
       replace: '',
     },
-  ],
-  'lock/several-keys.ts': [
     {
       name: 'a refusal of one of several locks keeps the others',
       find: 'await giveBack(taken)\n      return',
@@ -643,8 +641,8 @@ const bugs = {
     },
     {
       name: 'a legacy decorator does nothing',
-      find: 'value: withMetadata(descriptor.value, wrap)',
-      replace: 'value: descriptor.value',
+      find: 'descriptor.value = withMetadata(descriptor.value, wrap)',
+      replace: '',
     },
   ],
   'middleware/http/exchange.ts': [

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { Redis } from 'ioredis'
-import { createClient } from 'redis'
+import { createClient, createClientPool } from 'redis'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { withIdempotency } from '../../lib/index.ts'
 import { type RedisOptions, redisRows, redisStore } from '../../lib/stores/redis.ts'
@@ -46,6 +46,18 @@ const clients: { readonly [name: string]: (url: string, options?: { keyPrefix: s
     return client.connect()
   },
 }
+
+// Needs Redis.
+test.skipIf(missing)('I22 the keyPrefix of a pool keeps shops apart too', async () => {
+  for (const shop of ['pool-a', 'pool-b']) {
+    const client = createClientPool({ url: server.url, keyPrefix: `${shop}:` }).on('error', () => undefined)
+    open.push({ [Symbol.dispose]: () => client.destroy() })
+    await client.connect()
+    expect(await withIdempotency({ store: redisStore({ client, ...PATIENT }), operation: 'charge', key: 1 }, () => shop)).toBe(
+      shop,
+    )
+  }
+})
 
 describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name, connect) => {
   let client: RedisOptions['client']

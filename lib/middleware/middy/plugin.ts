@@ -1,7 +1,8 @@
 import type middy from '@middy/core'
-import { callable } from '../../check.ts'
+import { callable, readable } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { isPromise } from '../../events.ts'
+import { unrejected } from '../../idempotency/options.ts'
 import { type Ending, endAll, isMiddysTimeout, isStillRunning, type MiddyRequest, registryOf, type Trace } from './request.ts'
 
 /** The second argument of middy, as the installed major knows it. */
@@ -90,9 +91,10 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
   const values: { event: unknown; response: unknown; error: unknown } = request
   const { event, response, error } = values
   const unwrap = (value: unknown): unknown => {
-    if (!(value instanceof EarlyTimeout)) return value
+    const timeout = readable(() => value instanceof EarlyTimeout && value)
+    if (!timeout) return value
     trace.timedOut = true
-    return value.outcome
+    return timeout.outcome
   }
   define(request, 'event', {
     initial: event,
@@ -105,7 +107,7 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
     onSet: (value) => {
       if (!Object.hasOwn(request, 'earlyResponse')) trace.answered = true
       // A query of an ORM runs each time that somebody waits for it.
-      return isPromise(value) ? Promise.resolve(value) : unwrap(value)
+      return isPromise(value) ? unrejected(Promise.resolve(value)) : unwrap(value)
     },
   })
   define(request, 'error', {

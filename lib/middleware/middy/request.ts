@@ -1,3 +1,4 @@
+import { readable } from '../../check.ts'
 import type { Attempt } from '../../idempotency/attempt.ts'
 import type { Operation } from '../../idempotency/operation.ts'
 import { resultOf } from '../../lease/ended.ts'
@@ -142,7 +143,9 @@ const DEEPEST_CAUSE = 8
  * Told by its `cause`, which middy 6 and 7 set alike: a `TimeoutError` of `fetch`, `AbortSignal.timeout` or the AWS SDK has
  * ended the handler, and is its error as any other. Wrapped in another error it still says that a handler is at work.
  */
-export function isMiddysTimeout(error: unknown): boolean {
+export const isMiddysTimeout = (error: unknown): boolean => readable(() => hasMiddysCause(error)) === true
+
+function hasMiddysCause(error: unknown): boolean {
   let at: unknown = error
   for (let depth = 0; depth < DEEPEST_CAUSE && typeof at === 'object' && at !== null; depth++) {
     const { name, cause } = at as { readonly name?: unknown; readonly cause?: unknown }

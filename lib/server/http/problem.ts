@@ -33,7 +33,7 @@ export const STATUSES: { readonly [status in Status]: readonly [code: number, me
   completed: [200, 'The operation has run. Do not run it again.'],
   abandoned: [200, 'The operation may run again.'],
   'in-progress': [409, 'Another attempt is running.'],
-  stuck: [409, 'An attempt with hold has died. Use alonce retry, alonce settle or alonce forget.'],
+  stuck: [409, 'An attempt with hold has died or failed. Use alonce retry, alonce settle or alonce forget.'],
   mismatch: [422, 'This key was used with another fingerprint.'],
   stale: [409, 'This owner has had its turn. Take a new owner for each attempt.'],
   lost: [409, 'It is not yours, and nothing was changed.'],

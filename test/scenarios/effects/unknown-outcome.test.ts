@@ -216,3 +216,23 @@ test('I40 a step that outlives a failed operation within its own still finds tha
   await s.world.run(outcome(call))
   expect(found).toEqual([expect.stringContaining('inner')])
 })
+
+test('I52 a final error does not end a hold while a step beside it is still at work', async () => {
+  const s = await stage(backends[0] as Backend)
+  const options = { ...base(s.actor()), key: 'p1', onError: 'store', timeoutMs: 500 } as const
+  const order = withIdempotency(options, ({ checkpoint }) =>
+    Promise.all([checkpoint('charge', () => new Promise(() => undefined)), reset()]),
+  )
+  await s.world.run(outcome(order))
+  expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
+})
+
+test('L36 a step that has run, and gives a generator, keeps the hold', async () => {
+  const s = await stage(backends[0] as Backend)
+  const options = { ...base(s.actor()), key: 'p1' }
+  const order = withIdempotency(options, ({ checkpoint }) =>
+    Promise.all([checkpoint('charge', () => (function* () {})()), reset()]),
+  )
+  await s.world.run(outcome(order))
+  expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
+})

@@ -42,6 +42,19 @@ test('a leader leads for longer than a timer can wait, 25 days', async () => {
   expect(terms).toBe(1)
 })
 
+test('nobody begins to lead with a signal that has aborted already: its listeners would never be called', async () => {
+  const begun = new Set<boolean>()
+  for (let depth = 0; depth < 200; depth++) {
+    const stopping = new AbortController()
+    const options = { store: memoryStore(), key: 'office', signal: stopping.signal, onEvent: () => undefined }
+    const done = electLeader(options, { onLeading: (_lock, signal) => void begun.add(signal.aborted) })
+    for (let turn = 0; turn < depth; turn++) await Promise.resolve()
+    stopping.abort()
+    await done
+  }
+  expect([...begun]).toEqual([false])
+})
+
 describe.each(backends)('leaders, on $name', (backend) => {
   test('L36 one that gives a generator, which does nothing, gives up and says so', async () => {
     const { world, process } = await setUp(backend)

@@ -111,7 +111,7 @@ describe.each(backends)('several locks at once, on $name', (backend) => {
         ['account', to],
       ],
     })
-    expect(await world.run(transfer('b', 'a'))).toEqual(['account/a', 'account/b'])
+    expect(await world.run(transfer('b', 'a'))).toEqual(['account/b', 'account/a'])
     expect(await world.run(transfer('a', 'a'))).toEqual(['account/a'])
   })
 })

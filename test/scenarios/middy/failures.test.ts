@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises'
 import { isAlonceError } from 'alonce'
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
@@ -18,6 +19,35 @@ describe.each(hosts)('failures on $name under middy $major', (host) => {
             .use(idempotent(s.once))
             .after(({ response }) => response)
     expect([await s.call(chain.handler(insert as never), payment('p1')), rows]).toEqual([1, 1])
+  })
+
+  test('I29 an error that can’t be read is no success', async () => {
+    const s = await open(host)
+    const unreadable = Object.defineProperty(new Error(), 'name', { get: () => expect.unreachable() })
+    const handler = (run: () => Promise<string>) => s.middy(aloncePlugin()).use(idempotent(s.once)).handler(run)
+    await s
+      .call(
+        handler(() => Promise.reject(unreadable)),
+        payment('p1'),
+      )
+      .catch(() => undefined)
+    expect(
+      await s.call(
+        handler(async () => 'ran'),
+        payment('p1'),
+      ),
+    ).toBe('ran')
+  })
+
+  test('a lazy query that fails during another after is the request’s error, and no unhandled rejection', async () => {
+    const s = await open(host)
+    // biome-ignore lint/suspicious/noThenProperty: as above.
+    const insert = () => ({ then: (_: unknown, reject: (error: Error) => void) => reject(new Error('duplicate key')) })
+    const chain = s
+      .middy(aloncePlugin())
+      .use(idempotent(s.once))
+      .after(() => setImmediate())
+    await expect(s.call(chain.handler(insert as never), payment('p1'))).rejects.toThrow('duplicate key')
   })
 
   test('I5 a rejected duplicate touches no record, in onError too', async () => {
