@@ -77,7 +77,8 @@ export function synchronous<T>(option: string, value: T, what?: string): T {
 /** Set by `awslambda.streamifyResponse`. */
 const STREAMING = Symbol.for('aws.lambda.runtime.handler.streaming')
 
-const RUNS_LATE = 'gives a generator or a stream, which runs after it has returned. Return a whole result, or wrap what it calls.'
+const RUNS_LATE =
+  'gives a generator, a stream or an Observable, which runs after it has returned. Return a whole result, or wrap what it calls.'
 
 /** What streams is at work after it has returned, and can't be stored: it is refused when it is wrapped. */
 export function checkWrappable(fn: unknown, option: string): asserts fn is object {
@@ -99,15 +100,18 @@ const hasRunBut = (why: string): AlonceError =>
   new AlonceError('CONFIG_INVALID', `The function has run, and ${why}`, { option: 'fn', maybeApplied: true })
 
 export function refuseGenerator(value: unknown): void {
-  const isLazy = (one: Record<PropertyKey, unknown>) =>
-    one[Symbol.toStringTag] === 'Iterator Helper' || ('pipe' in one && typeof one['subscribe'] === 'function')
   if (isGeneratorObject(value) || readable(() => isLazy(Object(value)))) throw hasRunBut(RUNS_LATE)
 }
 
-/** Where the result is dropped, nobody would hear that a stream was never read to its end. */
+/** An `Observable` that can `connect`, as `emit` of NestJS gives one, does not wait for a subscriber. */
+const isLazy = (value: { readonly [Symbol.toStringTag]?: string }): boolean =>
+  value[Symbol.toStringTag] === 'Iterator Helper' || ('pipe' in value && 'subscribe' in value && !('connect' in value))
+
+/** Where the result is dropped, nobody would hear that a stream was never read to its end. A response's body does not matter. */
 export function refuseStream(value: unknown): void {
   const stream = Object(value)
-  if (readable(() => stream.readableEnded === false || stream.writableFinished === false)) throw hasRunBut(RUNS_LATE)
+  const isOpen = () => !stream.statusCode && (stream.readableEnded === false || stream.writableFinished === false)
+  if (readable(isOpen)) throw hasRunBut(RUNS_LATE)
 }
 
 export const hasRun = (error: unknown): boolean => isAlonceError(error, 'CONFIG_INVALID') && !!error.maybeApplied
@@ -163,7 +167,7 @@ export function refuseLateCallback<R>(returned: R, args: readonly unknown[]): R 
  * A handler of Express or `node:http` answers through its second argument. None of that is stored: a repeated request would get no answer,
  * nor would one that a held lock turns away.
  */
-function refuseServerResponse(args: readonly unknown[], method = 'writeHead'): void {
+export function refuseServerResponse(args: readonly unknown[], method = 'writeHead'): void {
   if (args.some((arg) => isObject(arg) && typeof arg[method] === 'function'))
     throw configInvalid(
       'fn',
@@ -177,9 +181,9 @@ function refuseServerResponse(args: readonly unknown[], method = 'writeHead'): v
  */
 export function refuseFramework({ length }: { readonly length: number }, args: readonly unknown[]): void {
   const responseIn = (arg: unknown): unknown =>
-    isObject(arg) && 'request' in arg && (arg['res'] ?? (length > 1 ? arg['raw'] : undefined))
+    isObject(arg) && 'request' in arg && (arg['res'] ?? (length !== 1 ? arg['raw'] : undefined))
   refuseServerResponse(args.map(responseIn))
-  // A call of gRPC, and the stream that Lambda gives to a handler within `streamifyResponse`.
-  refuseServerResponse([args[0]], 'sendMetadata')
+  // A call of gRPC that is answered by its callback or as a stream, and the stream that Lambda gives to a handler within `streamifyResponse`.
+  if (typeof args[1] === 'function' || (isObject(args[0]) && 'write' in args[0])) refuseServerResponse([args[0]], 'sendMetadata')
   if (isObject(args[2]) && 'getRemainingTimeInMillis' in args[2]) refuseServerResponse([args[1]], 'setContentType')
 }

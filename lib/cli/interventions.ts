@@ -63,8 +63,8 @@ const forgetting = ({ running, completed, yes }: ForgetOptions): Intervention =>
       return 'There is nothing to forget: the operation is not running and has no result. Checkpoints that it has left stay.'
     if (view.state === 'completed' && yes && !completed)
       return 'The operation is completed, perhaps since you looked. If it may run once more, add --completed.'
-    if (completed && !running && view.state !== 'completed' && view.state !== 'running')
-      return 'The operation has no result. To end its hold and drop its checkpoints, leave out --completed.'
+    if (completed && (view.state === 'stuck' || view.state === 'expired'))
+      return 'The operation is not completed: its attempt ended without an outcome. Decide that first: alonce retry, settle or forget.'
     if (view.state !== 'running' || running) return undefined
     return `${STILL_RUNNING} If the next call may run beside it, add --running.`
   },

@@ -127,7 +127,7 @@ function addInterventions(program: Command, action: ActionOf): void {
     .action(action((session, parsed) => breakLock(session, parsed.processedArgs[0] as string, parsed.opts())))
   withAuditOptions(withKeyOptions(program.command('forget <operation> [key]')))
     .description('clear an operation’s record: it can run again, as a new one with new downstream keys')
-    .option('--completed', 'forget one that has a result, and no other; with --yes it is needed for that')
+    .option('--completed', 'with --yes: forget it although it has a result; one that is stuck is refused')
     .option('--running', 'forget it even while it runs: the next call runs beside it')
     .action(action((session, parsed) => forgetOperation(session, keyOf(parsed), parsed.opts())))
   withAuditOptions(withKeyOptions(program.command('retry <operation> [key]')))

@@ -105,7 +105,7 @@ class LockSet implements HeldLock {
   }
 
   guard(): never {
-    throw ofEach('guard()', 'locks.map((lock) => lock.guard())')
+    throw ofEach('guard()', 'locks, and on PostgreSQL await the guard of each')
   }
 
   fenced<W extends FencedWrite>(_write: W, _options?: FencedOptions): Fenced<W> {

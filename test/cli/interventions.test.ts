@@ -236,6 +236,14 @@ describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
     expect(await cli.json<OnceView>('get', key)).toMatchObject({ state: 'stuck' })
   })
 
+  test('O14 with --completed erases a result that is no longer replayed', async () => {
+    const cli = await newCli()
+    const key = onceKey('charge', { key: 7 })
+    await cli.write(key, completedFor(-HOUR))
+    expect(await cli.run('forget', key, '--reason', 'x', '--completed', '--yes')).toMatchObject({ status: 0 })
+    expect(await cli.store.read(key)).not.toMatchObject({ result: { form: 'value' } })
+  })
+
   test('O14 with --yes leaves alone what has completed: it may have been stuck when the operator looked', async () => {
     const cli = await newCli()
     const key = onceKey('charge', { key: 7 })

@@ -613,3 +613,8 @@ test('I52 a step that a failed request waits for hears that its time is over', a
   await world.advance(5000)
   expect(isAborted).toBe(true)
 })
+
+test('a handler within streamifyResponse is refused before it runs', async () => {
+  const handler = httpIdempotency(() => expect.unreachable(), { store: memoryStore(), operation: 'pay' })
+  await expect(handler({} as never, { setContentType: () => undefined } as never)).rejects.toMatchObject({ option: 'fn' })
+})

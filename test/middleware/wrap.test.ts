@@ -235,3 +235,19 @@ test('several locks are handed over in the order of their keys', async () => {
   )
   expect(names).toEqual(['zoe', 'ann'])
 })
+
+test('an Observable that is under way without a subscriber, as emit of NestJS gives one, is a result', async () => {
+  const emitted = { pipe: () => undefined, subscribe: () => undefined, connect: () => undefined }
+  expect(await withLock({ store: memoryStore(), key: 'k' }, () => emitted)).toBe(emitted)
+})
+
+test('a function that is given the call of gRPC, and returns its answer, runs', async () => {
+  const unary = makeIdempotent(async (_call: object) => 'paid', { ...options(), key: () => 'p1' })
+  expect(await unary({ sendMetadata: () => undefined })).toBe('paid')
+})
+
+test('a handler of Fastify is refused behind a wrapper that hides its parameters', async () => {
+  const handler = makeIdempotent(async (..._args: object[]) => 'ran', { ...options(), key: (..._args) => 'p1' })
+  const reply = { request: {}, raw: new ServerResponse(new IncomingMessage(new Socket())) }
+  await expect(handler({}, reply)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
+})

@@ -1,5 +1,5 @@
 import { STATUS_CODES } from 'node:http'
-import { checkCall, checkOnce } from '../../check.ts'
+import { checkCall, checkOnce, refuseServerResponse } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import { canonicalJson } from '../../idempotency/key.ts'
 import { findContext, type LambdaContext } from '../../lease/invocation.ts'
@@ -44,6 +44,7 @@ export function httpIdempotency<E, C extends LambdaContext, R>(
   const settings = httpSettings(options)
   return async (event, context): Promise<Answer<R> | HttpAnswer> => {
     checkCall(event, context)
+    refuseServerResponse([context], 'setContentType') // within `streamifyResponse`
     const request = requestOf(event)
     const run = async (): Promise<unknown> => handle(event, context)
     const whole = settings.methods.has(request.method)

@@ -1,4 +1,5 @@
 import { hash } from 'node:crypto'
+import { refuseUnknown } from '../../check.ts'
 import { configInvalid, isAlonceError } from '../../errors.ts'
 import type { Interval } from '../../records/time.ts'
 import { systemDefer, systemRuntime } from '../../runtime.ts'
@@ -41,8 +42,10 @@ export interface PostgresRowsOptions {
  *
  * @throws AlonceError `CONFIG_INVALID`
  */
-export const postgresRows = (options: PostgresRowsOptions): Rows =>
-  new PostgresRows(options.client, statements(options.table ?? 'alonce'))
+export function postgresRows(options: PostgresRowsOptions): Rows {
+  refuseUnknown(options, 'postgresRows', ['client', 'table'])
+  return new PostgresRows(options.client, statements(options.table ?? 'alonce'))
+}
 
 interface Swap {
   readonly key: string

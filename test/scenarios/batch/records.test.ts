@@ -78,6 +78,12 @@ describe.each(backends)('records of a batch on $name', (backend) => {
     expect(await s.deliver(s.consumer(rename), [record])).toEqual([messageId])
   })
 
+  test('a message whose handler returns a response is done, though its body is still coming', async () => {
+    const s = await open(backend)
+    const post = async () => Object.assign(new Readable({ read: () => undefined }), { statusCode: 200 })
+    expect(await s.deliver(s.consumer(post), [message('o1')])).toEqual([])
+  })
+
   async function* generator(): AsyncGenerator<void> {
     yield expect.unreachable()
   }

@@ -445,3 +445,8 @@ test('a write to a broken connection says nothing about what was sent before', a
   })
   await expect(swapped).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
 })
+
+test('rows refuse an option that they do not know: they would take the default table', () => {
+  const client = { query: async () => [] }
+  expect(() => postgresRows({ client, schema: 'shop' } as never)).toThrow('"schema" is not an option')
+})
