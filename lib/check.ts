@@ -77,8 +77,7 @@ export function synchronous<T>(option: string, value: T, what?: string): T {
 /** Set by `awslambda.streamifyResponse`. */
 const STREAMING = Symbol.for('aws.lambda.runtime.handler.streaming')
 
-const RUNS_LATE =
-  'gives a generator, a stream or an Observable, which runs after it has returned. Return a whole result, or wrap what it calls.'
+const RUNS_LATE = 'gives a generator, a stream or an Observable, which runs after it has returned. Return a whole result.'
 
 /** What streams is at work after it has returned, and can't be stored: it is refused when it is wrapped. */
 export function checkWrappable(fn: unknown, option: string): asserts fn is object {
@@ -151,8 +150,7 @@ export function refuseCallback(fn: { readonly length: number }, args: readonly u
   if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
-const CALLS_BACK =
-  'takes a callback. Wrap an async function that returns its result and throws its errors, and call back from outside.'
+const CALLS_BACK = 'takes a callback. Wrap a function that returns a promise, and call back from outside.'
 
 /**
  * A rest parameter or a default value hides a callback from `length`: then it shows by what the function returns at once. Lambda on Node 22

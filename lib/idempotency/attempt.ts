@@ -220,8 +220,13 @@ export class Attempt {
     if (transferMs > plan.leaseMs) await lease.renew(transferMs).catch(() => undefined) // the completion finds out
     lease.pause()
     const command = { type: 'once.complete', key, owner, result: { ...result, traceparent }, retainMs: plan.retainMs } as const
+    let isLate = false
     const delivery = new Delivery(this.claim, timing, (options) =>
-      plan.store.execute(command, { ...options, onUpload: lease.onUpload }),
+      plan.store.execute(command, { ...options, onUpload: lease.onUpload }).catch(async (error) => {
+        if (!(isLate && (await this.#completedWithout(command)))) throw error
+        code = 'RESULT_TOO_LARGE'
+        return { outcome: 'completed' } as const
+      }),
     )
     try {
       const { outcome } = await delivery.whileAwaited()
@@ -237,6 +242,7 @@ export class Attempt {
       }
       this.#report('completion-failed', timing, { code: isAlonceError(error) ? error.code : undefined })
       // The caller gets its answer now. A completion that arrives later still spares the next one another run.
+      isLate = true
       const completed = delivery.whileOurs().then((late) => this.#reportCompletion(late.outcome, timing, code))
       completed.catch(() => undefined) // it has been reported as failed
       return 'failed'

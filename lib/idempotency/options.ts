@@ -254,7 +254,7 @@ const rounded = (option: string, ms: number | undefined, range: Range): number |
 function retentionOf(given: number | undefined, { capabilities }: Store): number {
   const retainMs = rounded('retainMs', given, [1, MAX_RETAIN_MS]) ?? DAY_MS
   if (retainMs > (capabilities.maxRetainMs ?? retainMs))
-    throw configInvalid('retainMs', 'is longer than the store keeps results. A quorum’s keepMs must be two days more.')
+    throw configInvalid('retainMs', 'must be two days shorter than the store’s keepMs.')
   return retainMs
 }
 

@@ -81,8 +81,8 @@ const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
   problem: ({ status, headers, body }) => new Response(body, { status, headers }),
 })
 
-/** `Response.error()` has the status 0, which no server can send. */
-const statusOf = (answer: Response): number => (answer.status === 0 ? 502 : answer.status)
+/** `Response.error()` has the status 0, which no server can send. A handler in JavaScript may return nothing. */
+const statusOf = (answer: Response): number => (answer?.status === 0 ? 502 : answer?.status)
 
 async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ readonly kept: Kept } | 'streams'> {
   if (answer.headers.get('content-type')?.toLowerCase().startsWith('text/event-stream')) {

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { AlonceError, currentOperation, type ErrorPolicy, makeIdempotent, type Store, withIdempotency } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
@@ -235,4 +236,27 @@ test('L36 a step that has run, and gives a generator, keeps the hold', async () 
   )
   await s.world.run(outcome(order))
   expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
+})
+
+test('I11 a result that never gets through is noted as too large after an outage too, and nothing runs again', async () => {
+  const s = await stage(backends[0] as Backend)
+  const a = s.actor()
+  const backAtMs = s.world.now + 27_000
+  const execute: Store['execute'] = (command, given) =>
+    command.type === 'once.complete' && (s.world.now < backAtMs || command.result.form === 'value')
+      ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', ''))
+      : a.store.execute(command, given)
+  const store = Object.assign(Object.create(a.store), { execute, now: () => a.store.now() })
+  const options = { ...base(a), key: 'p1', onCrash: undefined, leaseMs: 60_000 }
+  await s.world.run(withIdempotency({ ...options, store }, () => randomBytes(100_000).toString('base64')))
+  await s.world.advance(120_000)
+  expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'RESULT_TOO_LARGE' } })
+})
+
+test('H1 stays held after a fetch handler that answers nothing', async () => {
+  const s = await stage(backends[0] as Backend)
+  const pay = fetchIdempotency(() => undefined as never, base(s.actor()))
+  const post = () => s.world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } })))
+  await post()
+  expect((await post()).status).toBe(409)
 })
