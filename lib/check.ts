@@ -102,9 +102,9 @@ export function refuseGenerator(value: unknown): void {
   if (isGeneratorObject(value) || readable(() => isLazy(Object(value)))) throw hasRunBut(RUNS_LATE)
 }
 
-/** An `Observable` that can `connect`, as `emit` of NestJS gives one, does not wait for a subscriber. */
-const isLazy = (value: { readonly [Symbol.toStringTag]?: string }): boolean =>
-  value[Symbol.toStringTag] === 'Iterator Helper' || ('pipe' in value && 'subscribe' in value && !('connect' in value))
+/** An `Observable` that is under way counts too: it tells only a subscriber of its failure. */
+const isLazy = (value: { readonly [Symbol.toStringTag]?: string; readonly subscribe?: unknown }): boolean =>
+  value[Symbol.toStringTag] === 'Iterator Helper' || ('pipe' in value && typeof value.subscribe === 'function')
 
 /** Where the result is dropped, nobody would hear that a stream was never read to its end. A response's body does not matter. */
 export function refuseStream(value: unknown): void {
@@ -150,7 +150,7 @@ export function refuseCallback(fn: { readonly length: number }, args: readonly u
   if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
-const CALLS_BACK = 'takes a callback. Wrap a function that returns a promise, and call back from outside.'
+const CALLS_BACK = 'takes a callback. Wrap a function that returns a promise instead.'
 
 /**
  * A rest parameter or a default value hides a callback from `length`: then it shows by what the function returns at once. Lambda on Node 22

@@ -223,7 +223,9 @@ export class Attempt {
     let isLate = false
     const delivery = new Delivery(this.claim, timing, (options) =>
       plan.store.execute(command, { ...options, onUpload: lease.onUpload }).catch(async (error) => {
-        if (!(isLate && (await this.#completedWithout(command)))) throw error
+        // Only near the lease's end: until then an outage may pass, and the result get through.
+        const isLast = isLate && lease.recordLeftMs(timing.now()) < plan.leaseMs / 3
+        if (!(isLast && (await this.#completedWithout(command)))) throw error
         code = 'RESULT_TOO_LARGE'
         return { outcome: 'completed' } as const
       }),

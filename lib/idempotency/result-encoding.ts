@@ -30,7 +30,7 @@ export async function storedValue(value: unknown, codec: Codec, maxBytes: number
 
 async function encode(value: unknown, codec: Codec): Promise<Uint8Array> {
   try {
-    if (isPromise(value)) throw new Error('It is a promise: await it.')
+    if (isPromise(value)) throw new Error('Await it.')
     const encoded = codec.encode(value)
     const bytes: unknown = encoded instanceof Uint8Array ? encoded : await encoded
     // A copy, before anything else runs: a codec may use its buffer again for the next result.

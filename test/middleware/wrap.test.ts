@@ -225,7 +225,7 @@ test('a method of NestJS that gets the call of gRPC last, and returns its answer
 })
 
 test('L36 an Observable is refused: it would run after the release', async () => {
-  const observable = { pipe: () => undefined, subscribe: () => undefined }
+  const observable = { pipe: () => undefined, subscribe: () => undefined, connect: () => undefined }
   await expect(withLock({ store: memoryStore(), key: 'k' }, () => observable)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
 })
 
@@ -236,9 +236,9 @@ test('several locks are handed over in the order of their keys', async () => {
   expect(names).toEqual(['zoe', 'ann'])
 })
 
-test('an Observable that is under way without a subscriber, as emit of NestJS gives one, is a result', async () => {
-  const emitted = { pipe: () => undefined, subscribe: () => undefined, connect: () => undefined }
-  expect(await withLock({ store: memoryStore(), key: 'k' }, () => emitted)).toBe(emitted)
+test('data that have the names of an Observable’s methods are a result', async () => {
+  const order = { pipe: '3/4 in', subscribe: true }
+  expect(await withLock({ store: memoryStore(), key: 'k' }, () => order)).toBe(order)
 })
 
 test('a function that is given the call of gRPC, and returns its answer, runs', async () => {

@@ -5,12 +5,14 @@ import type { Runtime } from '../../runtime.ts'
 import { Call } from '../call.ts'
 import type { ServerClock } from '../server-clock.ts'
 import type { Activity } from './activity.ts'
+import type { Backlog, Entry } from './backlog.ts'
 import { LARGE_BODY, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
 
 export interface Connection {
   readonly rows: Rows
   readonly clock: ServerClock
   readonly activity: Activity
+  readonly backlog: Backlog
   readonly runtime: Runtime
   readonly requestTimeoutMs: number
   readonly totalTimeoutMs: number
@@ -27,6 +29,15 @@ const MIN_CHARS_PER_MS = 500
 function codeOf(error: unknown): string {
   const { code } = ((error as Error).cause ?? {}) as { readonly code?: unknown }
   return typeof code === 'string' && /^[A-Z0-9_]+$/.test(code) ? ` (${code})` : ''
+}
+
+/** Rows of your own may throw at once. */
+function started<A>(request: () => Promise<A>): Promise<A> {
+  try {
+    return request()
+  } catch (error) {
+    return Promise.reject(error)
+  }
 }
 
 /** One call of a store's method: what it sends to the database, and what it knows of the answers. */
@@ -95,7 +106,7 @@ export class RowsCall {
       const { latest } = this.#connection.clock.read(this.#call.at)
       // A request that is answered in time is never too late, even if the clocks drift.
       const untilMs = Math.ceil(latest + this.#patienceMs + 2 * HELD_UP_MS)
-      const asked = this.ask((rows) => rows.swap(key, version, { ...next, untilMs }))
+      const asked = this.ask((rows) => rows.swap(key, version, { ...next, untilMs }), next.body.length)
       if (isFirstUpload && !this.#call.resent) this.#connection.activity.note(asked)
       const answer = await asked
       if (answer.applied === 'unknown') this.#doubt()
@@ -137,11 +148,16 @@ export class RowsCall {
   }
 
   /** Sends one request and learns the time from its answer. @throws AlonceError */
-  async ask<A extends Timed>(request: (rows: Rows) => Promise<A>): Promise<A> {
-    const { rows, clock } = this.#connection
+  async ask<A extends Timed>(request: (rows: Rows) => Promise<A>, chars = 0): Promise<A> {
+    const { rows, clock, backlog } = this.#connection
     const sent = this.#call.at
+    const entry = backlog.admit(chars, sent.monotonic)
+    if (!entry) throw unanswered(rows.name, new Error('The client is still busy with requests that were given up'), false)
     this.#call.onRequest()
-    const answer = await this.#inTime(request(rows))
+    const answer = await this.#inTime(
+      started(() => request(rows)),
+      entry,
+    )
     const { earliest, latest } = answer.now
     clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: this.#call.onAnswer() })
     return answer
@@ -153,8 +169,12 @@ export class RowsCall {
   }
 
   /** Who does not wait for an answer any more does not know whether the request will be applied. */
-  #inTime<A>(answer: Promise<A>): Promise<A> {
-    const { rows, runtime } = this.#connection
+  #inTime<A>(answer: Promise<A>, entry: Entry): Promise<A> {
+    const { rows, runtime, backlog } = this.#connection
+    answer.then(
+      () => backlog.answered(entry),
+      () => backlog.remove(entry),
+    )
     return new Promise((resolve, reject) => {
       let cancel = (): void => undefined
       const wait = (isExcused: boolean): void => {
@@ -162,8 +182,9 @@ export class RowsCall {
         const dueMs = this.#call.at.monotonic + ms
         cancel = runtime.timer.after(ms, () => {
           this.#call.excuseDelay(dueMs)
-          if (!isExcused && this.#call.at.monotonic - dueMs > HELD_UP_MS) wait(true)
-          else reject(unanswered(rows.name, new Error('The answer took too long'), true))
+          if (!isExcused && this.#call.at.monotonic - dueMs > HELD_UP_MS) return wait(true)
+          backlog.giveUp(entry, this.#call.at.monotonic)
+          reject(unanswered(rows.name, new Error('The answer took too long'), true))
         })
       }
       wait(false)

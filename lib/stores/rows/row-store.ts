@@ -7,6 +7,7 @@ import { type CallOptions, callSettings } from '../call-options.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
 import { Activity } from './activity.ts'
+import { Backlog } from './backlog.ts'
 import { type Connection, RowsCall } from './call.ts'
 import { decide } from './decide.ts'
 import { type Asker, hasEndedLease, LastSeen } from './last-seen.ts'
@@ -78,7 +79,7 @@ class RowStore implements Store {
     this.runtime = runtime
     const activity = new Activity(runtime.clock)
     rows.watch?.((rest) => activity.note(rest))
-    this.#connection = { rows, clock, activity, ...settings }
+    this.#connection = { rows, clock, activity, backlog: new Backlog(), ...settings }
     this.#seen = new LastSeen(rows.followsCaller ?? false)
     this.#turns = new Turns(runtime.timer)
     if (rows.within) {

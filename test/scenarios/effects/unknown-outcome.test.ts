@@ -238,19 +238,22 @@ test('L36 a step that has run, and gives a generator, keeps the hold', async () 
   expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
 })
 
-test('I11 a result that never gets through is noted as too large after an outage too, and nothing runs again', async () => {
+test.each([
+  ['never gets through is noted as too large', Number.POSITIVE_INFINITY, { error: { code: 'RESULT_TOO_LARGE' } }],
+  ['fails only a little longer than a small one is kept', 32_000, { value: expect.stringMatching(/.{1000}/) }],
+])('I11 after an outage, a large result that %s', async (_, failsMs, expected) => {
   const s = await stage(backends[0] as Backend)
   const a = s.actor()
-  const backAtMs = s.world.now + 27_000
+  const sinceMs = s.world.now
   const execute: Store['execute'] = (command, given) =>
-    command.type === 'once.complete' && (s.world.now < backAtMs || command.result.form === 'value')
+    command.type === 'once.complete' && s.world.now - sinceMs < (command.result.form === 'value' ? failsMs : 27_000)
       ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', ''))
       : a.store.execute(command, given)
   const store = Object.assign(Object.create(a.store), { execute, now: () => a.store.now() })
   const options = { ...base(a), key: 'p1', onCrash: undefined, leaseMs: 60_000 }
   await s.world.run(withIdempotency({ ...options, store }, () => randomBytes(100_000).toString('base64')))
   await s.world.advance(120_000)
-  expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject({ error: { code: 'RESULT_TOO_LARGE' } })
+  expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
 })
 
 test('H1 stays held after a fetch handler that answers nothing', async () => {

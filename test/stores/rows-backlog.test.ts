@@ -1,0 +1,75 @@
+import { expect, test } from 'vitest'
+import { withIdempotency } from '../../lib/index.ts'
+import { sleep } from '../../lib/runtime.ts'
+import { rowStore } from '../../lib/stores/rows/row-store.ts'
+import type { Rows } from '../../lib/stores/rows/rows.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
+import { World } from '../support/world.ts'
+
+/** A client that serves one request every 3 ms, in order, and can take none back. While it `loses`, it never settles them. */
+function stage() {
+  const world = new World()
+  const runtime = world.client()
+  const database = new MemoryRows(() => world.now)
+  const client = { freeAtMs: 0, loses: false }
+  const queued = async <T>(request: () => Promise<T>): Promise<T> => {
+    if (client.loses) return new Promise(() => undefined)
+    client.freeAtMs = Math.max(client.freeAtMs, world.now) + 3
+    await sleep(runtime.timer, client.freeAtMs - world.now)
+    return request()
+  }
+  const rows: Rows = {
+    name: 'queue',
+    load: (key) => queued(() => database.load(key)),
+    swap: (...swap) => queued(() => database.swap(...swap)),
+  }
+  const store = rowStore(rows, { runtime })
+  const charged: number[] = []
+  const pay = (key: number, provider: () => unknown = () => undefined) =>
+    withIdempotency({ store, operation: 'pay', key, onEvent: () => undefined }, async () => {
+      charged.push(key)
+      await provider()
+    }).catch(() => undefined)
+  /** Of those that have run, the ones whose result the database lacks. */
+  const unrecorded = async (keys: readonly number[]): Promise<number[]> => {
+    const direct = { store: rowStore(database, { runtime }), operation: 'pay', onEvent: () => undefined }
+    const again: number[] = []
+    await world.run(Promise.all(keys.map((key) => withIdempotency({ ...direct, key }, () => again.push(key)))))
+    return again
+  }
+  return { world, runtime, client, charged, pay, unrecorded }
+}
+
+test('I11 operations that end together are all recorded, though that takes longer than a request may', async () => {
+  const { world, charged, pay, unrecorded } = stage()
+  const provider = Promise.withResolvers<void>()
+  for (let key = 0; key < 1000; key++) void pay(key, () => provider.promise)
+  await world.advance(10_000)
+  provider.resolve()
+  await world.advance(70_000)
+  expect(charged).toHaveLength(1000)
+  expect(await unrecorded(charged)).toEqual([])
+})
+
+test('I11 under steady load, a stall of the database loses no result, and the store recovers', async () => {
+  const { world, runtime, client, charged, pay, unrecorded } = stage()
+  for (let key = 0; key < 4000; key++) {
+    if (key === 500) client.freeAtMs = world.now + 10_000
+    void pay(key, () => sleep(runtime.timer, 2000))
+    await world.advance(10)
+  }
+  await world.advance(70_000)
+  expect(charged.filter((key) => key >= 3000)).toHaveLength(1000)
+  expect(await unrecorded(charged)).toEqual([])
+})
+
+test('requests that the client never settles keep nothing out once the database answers again', async () => {
+  const { world, client, charged, pay } = stage()
+  client.loses = true
+  await world.run(Promise.all(Array.from({ length: 300 }, (_, key) => pay(key))))
+  client.loses = false
+  await world.advance(1000)
+  await world.run(pay(300))
+  await world.run(Promise.all([pay(301), pay(302)]))
+  expect(charged).toEqual([300, 301, 302])
+})
