@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
-import { withIdempotency } from '../../lib/index.ts'
+import { withIdempotency, withLock } from '../../lib/index.ts'
 import { sleep } from '../../lib/runtime.ts'
+import { Backlog, type Entry } from '../../lib/stores/rows/backlog.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import type { Rows } from '../../lib/stores/rows/rows.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
@@ -72,4 +73,39 @@ test('requests that the client never settles keep nothing out once the database 
   await world.run(pay(300))
   await world.run(Promise.all([pay(301), pay(302)]))
   expect(charged).toEqual([300, 301, 302])
+})
+
+test('I11 keys whose shard hangs keep no result of a healthy shard out, and cost no lock there', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const database = new MemoryRows(() => world.now)
+  const sinceMs = world.now
+  const reach = (key: string) => sleep(runtime.timer, key.includes('elsewhere') && world.now > sinceMs + 1000 ? 90_000 : 2)
+  const rows: Rows = {
+    name: 'shards',
+    load: (key) => reach(key).then(() => database.load(key)),
+    swap: (key, ...rest) => reach(key).then(() => database.swap(key, ...rest)),
+  }
+  const store = rowStore(rows, { runtime })
+  const told: string[] = []
+  const onEvent = ({ event }: { event: string }) => void told.push(event)
+  for (let key = 0; key < 500; key++) {
+    const options = { store, operation: 'elsewhere', key, onEvent: () => undefined }
+    void withIdempotency(options, () => sleep(runtime.timer, 2000 + 2 * key))
+  }
+  for (let key = 0; key < 20; key++) {
+    void withLock({ store, key, onEvent }, () => sleep(runtime.timer, 70_000))
+    void withIdempotency({ store, operation: 'pay', key, onEvent }, () => sleep(runtime.timer, 5000 + 400 * key))
+  }
+  await world.advance(80_000)
+  expect(told.filter((event) => event === 'completed')).toHaveLength(20)
+  expect(told).not.toContain('lost')
+})
+
+test('one large request that was given up does not keep small ones out', () => {
+  const backlog = new Backlog()
+  const large = backlog.admit({ key: 'large', chars: 5_000_000 }, 0)
+  backlog.giveUp(large as Entry, 1000)
+  const small = Array.from({ length: 40 }, (_, key) => backlog.admit({ key: String(key), chars: 100 }, 1000))
+  expect(small).not.toContain(undefined)
 })

@@ -1,13 +1,23 @@
 /** In small requests. A pool of ten connections serves so many well within the time of one. */
 const MAX_WEIGHT = 100
+/** No request weighs more, so that none shuts the others out alone. */
+const HEAVY = MAX_WEIGHT / 2
 /** So many characters weigh as much as a request: the limit is a megabyte, a second of a slow line. */
 const CHARS_PER_REQUEST = 10_000
 /** How long the limit stays after the last request that was given up, in milliseconds. */
 const WARY_MS = 10_000
 /** One request in this time passes in any case, in milliseconds: a client may never settle what it has lost. */
 const PROBE_MS = 1000
+/** And a small one under a key that has not hung: it may be another shard's. */
+const FRESH_PROBE_MS = 100
+
+interface Request {
+  readonly key: string | undefined
+  readonly chars: number
+}
 
 export interface Entry {
+  readonly key: string | undefined
   readonly weight: number
 }
 
@@ -23,17 +33,28 @@ export class Backlog {
   #givenUpWeight = 0
   #waryUntilMs = Number.NEGATIVE_INFINITY
   #probeAtMs = Number.NEGATIVE_INFINITY
+  #freshProbeAtMs = Number.NEGATIVE_INFINITY
 
   /** `undefined`: it must not be sent now. Times are those of the monotonic clock. */
-  admit(chars: number, nowMs: number): Entry | undefined {
-    if (nowMs < this.#waryUntilMs && this.#weight >= MAX_WEIGHT) {
-      if (nowMs < this.#probeAtMs) return undefined
-      this.#probeAtMs = nowMs + PROBE_MS
-    }
-    const entry = { weight: 1 + Math.floor(chars / CHARS_PER_REQUEST) }
+  admit(request: Request, nowMs: number): Entry | undefined {
+    const isFull = nowMs < this.#waryUntilMs && this.#weight >= MAX_WEIGHT
+    if (isFull && !this.#takeForProbe(request, nowMs)) return undefined
+    const entry = { key: request.key, weight: Math.min(HEAVY, 1 + Math.floor(request.chars / CHARS_PER_REQUEST)) }
     this.#awaited.add(entry)
     this.#weight += entry.weight
     return entry
+  }
+
+  #takeForProbe({ key, chars }: Request, nowMs: number): boolean {
+    if (nowMs >= this.#probeAtMs) this.#probeAtMs = nowMs + PROBE_MS
+    else if (nowMs < this.#freshProbeAtMs || chars >= CHARS_PER_REQUEST || this.#hasHung(key)) return false
+    else this.#freshProbeAtMs = nowMs + FRESH_PROBE_MS
+    return true
+  }
+
+  #hasHung(key: string | undefined): boolean {
+    for (const entry of this.#givenUp) if (entry.key === key) return true
+    return false
   }
 
   giveUp(entry: Entry, nowMs: number): void {
@@ -43,9 +64,12 @@ export class Backlog {
     if (this.#givenUpWeight >= MAX_WEIGHT) this.#waryUntilMs = nowMs + WARY_MS
   }
 
-  /** An answer in time shows that those that were given up are no longer in the way. */
+  /** An answer in time shows that those that were given up are not in the way. If it has overtaken many, they stand in no common queue. */
   answered(entry: Entry): void {
-    if (this.#awaited.has(entry)) for (const earlier of this.#givenUp) this.remove(earlier)
+    if (this.#awaited.has(entry)) {
+      if (this.#givenUpWeight >= HEAVY) this.#waryUntilMs = Number.NEGATIVE_INFINITY
+      for (const earlier of this.#givenUp) this.remove(earlier)
+    }
     this.remove(entry)
   }
 

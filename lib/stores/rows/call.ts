@@ -52,6 +52,8 @@ export class RowsCall {
   #transferMs = 0
   #cause: unknown
   #contendedKey: string | undefined
+  /** The last request was not sent: that was no try. */
+  #isHeldBack = false
   /** The last word: who asks again hears the same. */
   #failure: AlonceError | undefined
 
@@ -134,7 +136,7 @@ export class RowsCall {
     this.#cause = cause ?? this.#cause
     if (isAlonceError(cause)) this.#contendedKey ??= cause.key
     this.#call.readClock()
-    if (!isLast && ms < this.#call.remainingMs) return this.#call.wait(ms)
+    if ((!isLast || this.#isHeldBack) && ms < this.#call.remainingMs) return this.#call.wait(ms)
     const { name } = this.#connection.rows
     const message = this.#cause
       ? `${name} did not answer in time${codeOf(this.#cause)}. Try again later.`
@@ -151,7 +153,8 @@ export class RowsCall {
   async ask<A extends Timed>(request: (rows: Rows) => Promise<A>, chars = 0): Promise<A> {
     const { rows, clock, backlog } = this.#connection
     const sent = this.#call.at
-    const entry = backlog.admit(chars, sent.monotonic)
+    const entry = backlog.admit({ key: this.#key, chars }, sent.monotonic)
+    this.#isHeldBack = !entry
     if (!entry) throw unanswered(rows.name, new Error('The client is still busy with requests that were given up'), false)
     this.#call.onRequest()
     const answer = await this.#inTime(
