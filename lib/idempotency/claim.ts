@@ -12,6 +12,7 @@ import { backOffMs, sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { OwnedOperation } from './operation.ts'
 import type { ErrorPolicy, Plan } from './options.ts'
+import { windowOf } from './window.ts'
 
 /** One call, with everything that identifies it fixed: a handler that changes its event changes nothing of this. */
 export interface Call {
@@ -140,24 +141,34 @@ export class Delivery<R> {
     const untilMs = this.#timing.startedAt.monotonic + PATIENCE_MS
     const leftMs = (now: ClockReading): number =>
       call.limit.spareMs(Math.min(untilMs - now.monotonic, lease.recordLeftMs(now)), now)
-    return this.#repeat(leftMs, (now) => call.limit.requestMs(now))
+    return this.#repeat(leftMs, () => {
+      const sentAt = this.#failures > 0 ? readClock(call.plan.store.runtime.clock) : this.#timing.startedAt
+      return this.#sendOnce(sentAt, call.limit.requestMs(sentAt))
+    })
   }
 
   /** As long as the lease lasts, though nobody waits for it any more, and beyond the invocation if its environment lives on. */
   whileOurs(): Promise<R> {
-    return this.#repeat((now) => this.#claim.lease.recordLeftMs(now))
+    const { lease, call } = this.#claim
+    const { clock, random } = call.plan.store.runtime
+    const leftMs = (now: ClockReading): number => lease.recordLeftMs(now)
+    return this.#repeat(leftMs, () => {
+      // Not all at the same moment, and early enough for another try.
+      const patienceMs = (leftMs(readClock(clock)) * (2 + random.fraction())) / 4
+      return windowOf(call.plan.store).send(patienceMs, () => this.#sendOnce(readClock(clock)))
+    })
   }
 
-  async #repeat(leftMs: (now: ClockReading) => number, requestMs?: (now: ClockReading) => number | undefined): Promise<R> {
-    const { clock, timer } = this.#claim.call.plan.store.runtime
-    const { startedAt, options } = this.#timing
-    const firstSentAtMs = this.#firstSentAtMs
+  #sendOnce(sentAt: ClockReading, timeoutMs?: number): Promise<R> {
+    const resent = this.#unanswered !== undefined
+    return this.#send({ resent, firstSentAtMs: this.#firstSentAtMs, sentAt, timeoutMs, ...this.#timing.options })
+  }
+
+  async #repeat(leftMs: (now: ClockReading) => number, send: () => Promise<R>): Promise<R> {
     for (;;) {
-      if (this.#failures > 0) await sleep(timer, this.#pauseMs(leftMs))
-      const sentAt = this.#failures > 0 ? readClock(clock) : startedAt
-      const resent = this.#unanswered !== undefined
+      if (this.#failures > 0) await sleep(this.#claim.call.plan.store.runtime.timer, this.#pauseMs(leftMs))
       try {
-        return await this.#send({ resent, firstSentAtMs, sentAt, timeoutMs: requestMs?.(sentAt), ...options })
+        return await send()
       } catch (error) {
         this.#failures++
         this.#failure = error
