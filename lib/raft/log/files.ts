@@ -9,6 +9,8 @@ const digits = (value: number): string => String(value).padStart(16, '0')
 export const segmentName = (sequence: number): string => `segment-${digits(sequence)}.log`
 /** Not `.snap`: `jest -u` deletes such files anywhere in its project. */
 export const snapshotName = (index: number): string => `snapshot-${digits(index)}.state`
+/** An empty file that says how far the segments go: nothing else would miss the newest one. */
+export const markName = (sequence: number): string => `newest-${digits(sequence)}.mark`
 /** A file has this name until it is complete. The next start removes what is left of such files. */
 export const temporary = (name: string): string => `${name}.tmp`
 
@@ -17,6 +19,8 @@ export interface Listing {
   readonly segments: readonly number[]
   /** Indexes, ascending. */
   readonly snapshots: readonly number[]
+  /** Sequence numbers, ascending. */
+  readonly marks: readonly number[]
   readonly temporaries: readonly string[]
 }
 
@@ -30,6 +34,7 @@ export function sortListing(names: readonly string[]): Listing {
   return {
     segments: numbers(/^segment-(\d{16})\.log$/),
     snapshots: numbers(/^snapshot-(\d{16})\.state$/),
+    marks: numbers(/^newest-(\d{16})\.mark$/),
     temporaries: names.filter((name) => /^(segment|snapshot)-\d{16}\.(log|state)\.tmp$/.test(name)).sort(),
   }
 }

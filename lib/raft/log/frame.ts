@@ -110,7 +110,7 @@ export interface FrameRule {
  * that began later proves that a bad one was durable once. If nothing began later, the marks of the sectors decide (sectors.ts).
  *
  * Three losses can't be detected, because the disk looks as after an earlier power cut: sectors of the very last frame that the disk
- * has turned back into zeros, the whole last frame, and the newest segment with everything in it. The other members notice; a
+ * has turned back into zeros, the whole last frame, and the newest segment together with its mark. The other members notice; a
  * cluster of one does not.
  */
 const FRAME_RULES: readonly FrameRule[] = [

@@ -2,7 +2,7 @@ import { type LogIndex, NO_HARD_STATE } from '../core/entry.ts'
 import type { Disk } from './disk.ts'
 import { failStop } from './fail-stop.ts'
 import { assertUsage, missing, refused } from './failure.ts'
-import { type Identity, MAX_CLUSTER_ID_BYTES, sortListing } from './files.ts'
+import { type Identity, MAX_CLUSTER_ID_BYTES, markName, sortListing } from './files.ts'
 import { RaftLog } from './log.ts'
 import { finishRecovery, type Recovered, type Restore, recover } from './recovery.ts'
 import { RetainedEntries } from './retained-entries.ts'
@@ -34,7 +34,8 @@ export async function openLog(disk: Disk, identity: Identity, options: LogOption
 type OwnSettings = Settings & { readonly identity: Identity }
 
 async function found(disk: Disk, settings: OwnSettings): Promise<RaftLog> {
-  for (const name of sortListing(await disk.list()).temporaries) await disk.remove(name)
+  const { temporaries, marks } = sortListing(await disk.list())
+  for (const name of [...temporaries, ...marks.map(markName)]) await disk.remove(name)
   const file = await createZeroed(disk, 1, segmentSectors(1, settings.segmentBytes))
   const head = { nextIndex: 1 as LogIndex, hardState: NO_HARD_STATE }
   const at = await beginSegment(disk, { ...settings, ...head, sequence: 1, previousLink: 0 }, file)

@@ -42,6 +42,7 @@ const onlyCheck: Restore = async (chunks) => {
  * |---|---|
  * | no segment, no snapshot | `empty`; the caller decides whether that is allowed |
  * | no segment, but a snapshot | refuse: damaged |
+ * | the mark of a segment after the last one | refuse: damaged |
  * | a header that is not what was written, a wrong size or name | refuse: damaged |
  * | another version, cluster or member | refuse: foreign |
  * | a bad batch | see `decide` in frame.ts |
@@ -68,6 +69,8 @@ async function readAll(disk: Disk, reader: Reader, listing: Listing): Promise<Re
   if (snapshot && isRefusal(snapshot)) return snapshot
   const log = await readLog(disk, reader.identity, contiguousTail(listing.segments))
   if (isRefusal(log)) return log
+  const marked = listing.marks.at(-1) ?? 0
+  if (marked > log.last.header.sequence) return damaged(segmentName(marked), 0, 'The newest segment is missing')
   const joined = log.replay.finish(snapshot?.meta)
   if (typeof joined === 'string') return damaged(log.last.name, 0, joined)
   return { ...log, ...joined, snapshot, leftovers: leftovers(listing, log.segments[0]?.sequence ?? 0) }

@@ -2,8 +2,17 @@ import { crc32 } from 'node:zlib'
 import { asBuffer, readWhole, writeWholes } from '../core/encoding.ts'
 import type { HardState, LogIndex, MemberId, Term } from '../core/entry.ts'
 import type { Disk, DiskFile } from './disk.ts'
-import { damaged, type Finding, type Refusal } from './failure.ts'
-import { checkOrigin, FORMAT_VERSION, type Identity, type Origin, segmentName, temporary } from './files.ts'
+import { damaged, type Finding, ignoreShortage, type Refusal } from './failure.ts'
+import {
+  checkOrigin,
+  FORMAT_VERSION,
+  type Identity,
+  markName,
+  type Origin,
+  segmentName,
+  sortListing,
+  temporary,
+} from './files.ts'
 import { decide, encodeFrame, frameSectors, inspect, isBatch } from './frame.ts'
 import type { LogBatch } from './records.ts'
 import { fromSectors, ROOM, SECTOR, stateOf, toSectors, zeroSectors } from './sectors.ts'
@@ -224,7 +233,15 @@ export class SegmentWriter {
     this.#isRolling = false
     await this.#at.file.close()
     this.#at = next
+    await markNewest(this.#disk, sequence).catch(ignoreShortage)
   }
+}
+
+/** Only once the segment is durable. The mark need not be: an older one demands less. */
+async function markNewest(disk: Disk, sequence: number): Promise<void> {
+  const { marks } = sortListing(await disk.list())
+  await (await disk.create(markName(sequence))).close()
+  for (const older of marks) await disk.remove(markName(older))
 }
 
 interface NewSegment extends SegmentSettings, LogHead {

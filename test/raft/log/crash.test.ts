@@ -9,7 +9,7 @@ import { at, entries, entry, hardState, identity, meta, outcome, slicesOf, small
 describe.each(seeds(91))('crashes at any operation, $title', ({ seed }) => {
   test('everything that was acknowledged is there, and nothing that was never requested', async () => {
     const total: Record<string, number> = {}
-    for (let run = 0; run < effort(60); run++) {
+    for (let run = 0; run < effort(90); run++) {
       const { problem, counts } = await randomRun(seed + run, { openLog })
       expect(problem, `randomRun(${seed + run})`).toBeUndefined()
       for (const [name, count] of Object.entries(counts)) total[name] = (total[name] ?? 0) + count

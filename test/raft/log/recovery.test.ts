@@ -109,6 +109,7 @@ describe('damage is refused, with file, offset, description and remedy, and neve
     ['a torn batch before a newer segment', (disk) => changed(disk, segment(4), wiped(7900, 8192)), 'newer segment'],
     ['a segment under another name', (disk) => disk.rename(segment(5), segment(6)), 'under another name'],
     ['a segment in the middle that is gone', (disk) => disk.remove(segment(4)), 'what is between is missing'],
+    ['the newest segment that is gone', (disk) => disk.remove(segment(5)), 'The newest segment is missing'],
     ['the snapshot’s header', (disk) => changed(disk, snapshot(30), flipped(30)), 'header'],
     ['the snapshot’s middle', (disk) => changed(disk, snapshot(30), flipped(300)), 'chunk'],
     ['the snapshot’s end', (disk) => changed(disk, snapshot(30), (content) => content.subarray(0, -1)), 'no end'],
@@ -203,6 +204,13 @@ describe('what an interrupted step left is cleaned up', () => {
     expect([log.lastIndex, log.snapshot?.index]).toEqual([70, 30])
     expect(log.firstIndex).toBeLessThanOrEqual(31)
     expect(disk.names()).not.toContain(segment(1))
+  })
+
+  test('a log that is made in the place of another, as by a recovery, does not miss that one’s segments', async () => {
+    const disk = await longLog()
+    for (const name of [...[1, 2, 3, 4, 5].map(segment), snapshot(30)]) await disk.remove(name)
+    await (await openLog(disk, identity, small)).close()
+    expect((await openLog(disk, identity, restart)).lastIndex).toBe(0)
   })
 
   test('EIO while reading is not damage: the process has to end, and nothing is changed', async () => {
