@@ -13,8 +13,10 @@ import { type ErrorPolicy, MAX_LEASE_MS, type Plan } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { completeInTransaction, completeWithin, type TransactionOutcome } from './transact.ts'
 
-/** Less than this fails for its size nowhere. */
+/** From here on a result may be too much for the line. */
 const LARGE_BYTES = 65_536
+/** From here on for a full disk, which still has room for the note that there is none. */
+const SMALL_BYTES = 256
 /** Some stores can't renew a lease while they write the result. It must last for a line as slow as this. */
 const SLOW_BYTES_PER_MS = 100
 
@@ -193,7 +195,7 @@ export class Attempt {
   /** The function has run when this is asked: a judge that throws must not make it run again. */
   #policyFor(value: unknown): ResultPolicy {
     const { storeWhen, onFailure } = this.claim.call.plan
-    return !storeWhen || askHook('storeWhen', () => answered(storeWhen(value)), true) ? 'store' : onFailure
+    return !storeWhen || askHook('storeWhen', () => answered(storeWhen(value)), onFailure === 'retry') ? 'store' : onFailure
   }
 
   async #encoded(value: unknown): Promise<StoredResult | UnstorableCode> {
@@ -245,7 +247,11 @@ export class Attempt {
       this.#report('completion-failed', timing, { code: isAlonceError(error) ? error.code : undefined })
       // The caller gets its answer now. A completion that arrives later still spares the next one another run.
       isLate = true
-      const completed = delivery.whileOurs().then((late) => this.#reportCompletion(late.outcome, timing, code))
+      const completed = delivery.whileOurs().then(
+        (late) => this.#reportCompletion(late.outcome, timing, code),
+        async () =>
+          (await this.#completedWithout(command, SMALL_BYTES)) && this.#reportCompletion('completed', timing, 'RESULT_TOO_LARGE'),
+      )
       completed.catch(() => undefined) // it has been reported as failed
       return 'failed'
     } finally {
@@ -254,9 +260,9 @@ export class Attempt {
   }
 
   /** A large result may be more than the line or the server takes, each time anew. That the function has run matters more. */
-  async #completedWithout(command: OnceComplete): Promise<boolean> {
+  async #completedWithout(command: OnceComplete, fromBytes = LARGE_BYTES): Promise<boolean> {
     const { plan, limit } = this.claim.call
-    if ((command.result.body as Uint8Array).byteLength < LARGE_BYTES || plan.onUnstorable !== 'hold') return false
+    if ((command.result.body as Uint8Array).byteLength < fromBytes || plan.onUnstorable !== 'hold') return false
     const options = { resent: true, timeoutMs: limit.requestMs(this.claim.startTiming().startedAt) }
     const reply = await plan.store.execute({ ...command, result: unstorable('RESULT_TOO_LARGE') }, options).catch(() => undefined)
     return reply?.outcome === 'completed'
@@ -361,7 +367,10 @@ class Handle implements OwnedOperation {
     this.fence = started.fence
     this.attempt = started.attempt
     this.downstreamKey = (name) => downstreamKeyOf({ record: key, epoch: started.epoch, name: checkedName(name) })
-    this.extend = (ms) => lease.renew(checkedMs(ms, plan))
+    this.extend = (ms) =>
+      lease.renew(checkedMs(ms, plan)).then(() => {
+        if (lease.hasEndedEarly) throw lease.endedError()
+      })
     this.checkpoint = (name, fn) => attempt.checkpoints.take(name, fn)
     this.transact = (items, result) => attempt.transact(items, result)
     this.complete = (result, { within }) => attempt.completeWithin(within, result)

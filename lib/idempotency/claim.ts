@@ -12,7 +12,7 @@ import { backOffMs, sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { OwnedOperation } from './operation.ts'
 import type { ErrorPolicy, Plan } from './options.ts'
-import { windowOf } from './window.ts'
+import { isCongested, windowOf } from './window.ts'
 
 /** One call, with everything that identifies it fixed: a handler that changes its event changes nothing of this. */
 export interface Call {
@@ -124,6 +124,7 @@ export class Delivery<R> {
   readonly #send: (options: SendOptions) => Promise<R>
   readonly #firstSentAtMs: number
   #failures = 0
+  #isLate = false
   #failure: unknown
   /** A sending that may have been applied: no later refusal can say that nothing was written. */
   #unanswered: AlonceError | undefined
@@ -141,40 +142,44 @@ export class Delivery<R> {
     const untilMs = this.#timing.startedAt.monotonic + PATIENCE_MS
     const leftMs = (now: ClockReading): number =>
       call.limit.spareMs(Math.min(untilMs - now.monotonic, lease.recordLeftMs(now)), now)
-    return this.#repeat(leftMs, () => {
-      const sentAt = this.#failures > 0 ? readClock(call.plan.store.runtime.clock) : this.#timing.startedAt
-      return this.#sendOnce(sentAt, call.limit.requestMs(sentAt))
-    })
+    return this.#repeat(leftMs, (now) => call.limit.requestMs(now))
   }
 
   /** As long as the lease lasts, though nobody waits for it any more, and beyond the invocation if its environment lives on. */
   whileOurs(): Promise<R> {
-    const { lease, call } = this.#claim
-    const { clock, random } = call.plan.store.runtime
-    const leftMs = (now: ClockReading): number => lease.recordLeftMs(now)
-    return this.#repeat(leftMs, () => {
-      // Not all at the same moment, and early enough for another try.
-      const patienceMs = (leftMs(readClock(clock)) * (2 + random.fraction())) / 4
-      return windowOf(call.plan.store).send(patienceMs, () => this.#sendOnce(readClock(clock)))
-    })
+    this.#isLate = true
+    return this.#repeat((now) => this.#claim.lease.recordLeftMs(now))
   }
 
-  #sendOnce(sentAt: ClockReading, timeoutMs?: number): Promise<R> {
-    const resent = this.#unanswered !== undefined
-    return this.#send({ resent, firstSentAtMs: this.#firstSentAtMs, sentAt, timeoutMs, ...this.#timing.options })
-  }
-
-  async #repeat(leftMs: (now: ClockReading) => number, send: () => Promise<R>): Promise<R> {
+  async #repeat(leftMs: (now: ClockReading) => number, requestMs?: (now: ClockReading) => number | undefined): Promise<R> {
+    const { store } = this.#claim.call.plan
+    const { clock, timer } = store.runtime
+    const { startedAt, options } = this.#timing
+    const send = (sentAt: ClockReading = readClock(clock)): Promise<R> => {
+      const resent = this.#unanswered !== undefined
+      return this.#send({ resent, firstSentAtMs: this.#firstSentAtMs, sentAt, timeoutMs: requestMs?.(sentAt), ...options })
+    }
     for (;;) {
-      if (this.#failures > 0) await sleep(this.#claim.call.plan.store.runtime.timer, this.#pauseMs(leftMs))
+      if (this.#failures > 0) await sleep(timer, this.#pauseMs(leftMs))
       try {
-        return await send()
+        if (this.#failures === 0) return await send(startedAt)
+        return await (this.#isLate || isCongested(store) ? this.#inTurn(send, leftMs) : send())
       } catch (error) {
         this.#failures++
         this.#failure = error
         if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied !== false) this.#unanswered = error
       }
     }
+  }
+
+  /** Those in front may be for a shard that hangs. So it goes out of turn while the lease leaves time for that, and not with all others. */
+  #inTurn(send: () => Promise<R>, leftMs: (now: ClockReading) => number): Promise<R> {
+    const { lease, call } = this.#claim
+    const { clock, random } = call.plan.store.runtime
+    const now = readClock(clock)
+    const urgentInMs = (lease.recordLeftMs(now) * (2 + random.fraction())) / 4
+    const window = windowOf(call.plan.store)
+    return urgentInMs > leftMs(now) ? window.send(send, leftMs(now), this.#failure) : window.send(send, urgentInMs)
   }
 
   /** @throws what the last sending has failed with, when there is no use or no time for another */

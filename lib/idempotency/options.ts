@@ -62,8 +62,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   readonly retainMs?: number | undefined
   /**
    * Whether a result is kept. For functions that return their failures: with `(result) => result.ok` a failed one is given back, and the
-   * next call runs (under `onCrash: 'hold'` or `reconcile` only with `onError: 'retry'`). `undefined` is no answer: the result is kept,
-   * and a process warning tells. Default: every result is kept.
+   * next call runs (under `onCrash: 'hold'` or `reconcile` only with `onError: 'retry'`). `undefined` or an error is no answer:
+   * the result is kept, or held where failures are, and a process warning tells. Default: every result is kept.
    */
   readonly storeWhen?: ((result: R) => boolean) | undefined
   /**

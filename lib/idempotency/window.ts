@@ -6,6 +6,9 @@ const QUICK_MS = 400
 
 const windows = /* @__PURE__ */ new WeakMap<Store, SendWindow>()
 
+/** Results are late. What else is sent again then waits with them, or it would keep the line full. */
+export const isCongested = (store: Store): boolean => windows.has(store)
+
 export function windowOf(store: Store): SendWindow {
   const window = windows.get(store) ?? new SendWindow(store)
   windows.set(store, window)
@@ -14,8 +17,8 @@ export function windowOf(store: Store): SendWindow {
 
 /**
  * How many late results a store is sent at once. All at once, they would share a slow line until each times out, and begin anew until their
- * leases end. So one goes first, each quick answer makes room for one more, and a failure halves the room (Jacobson, Congestion Avoidance
- * and Control, 1988).
+ * leases end. So one goes first, each quick answer makes room for one more, as does a whole round of slow ones, and a failure halves the
+ * room (Jacobson, Congestion Avoidance and Control, 1988).
  */
 class SendWindow {
   readonly #store: Store
@@ -27,18 +30,21 @@ class SendWindow {
     this.#store = store
   }
 
-  /** After `patienceMs` it is sent out of turn: those in front may be for a shard that hangs. */
-  async send<R>(patienceMs: number, request: () => Promise<R>): Promise<R> {
+  /** After `patienceMs` it is sent out of turn. @throws `refusal` instead, if there is one */
+  async send<R>(request: () => Promise<R>, patienceMs: number, refusal?: unknown): Promise<R> {
     const { clock, timer } = this.#store.runtime
     const turn = new AbortController()
     this.#waiting.add(turn)
     this.#admit()
     await sleep(timer, patienceMs, turn.signal)
-    if (this.#waiting.delete(turn)) this.#underWay++
+    if (this.#waiting.delete(turn)) {
+      if (refusal) throw refusal
+      this.#underWay++
+    }
     const sentAtMs = clock.monotonic()
     try {
       const reply = await request()
-      if (this.#waiting.size > 0 && clock.monotonic() - sentAtMs < QUICK_MS) this.#size++
+      this.#size += clock.monotonic() - sentAtMs < QUICK_MS ? 1 : 1 / this.#size
       return reply
     } catch (error) {
       this.#size = Math.ceil(this.#size / 2)
@@ -46,12 +52,14 @@ class SendWindow {
     } finally {
       this.#underWay--
       this.#admit()
+      // The next congestion may be another.
+      if (this.#underWay === 0) windows.delete(this.#store)
     }
   }
 
   #admit(): void {
     for (const turn of this.#waiting) {
-      if (this.#underWay >= this.#size) return
+      if (this.#underWay + 1 > this.#size) return
       this.#underWay++
       this.#waiting.delete(turn)
       turn.abort()

@@ -1,4 +1,5 @@
 import { AlonceError } from '../errors.ts'
+import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { heldByCaller, isOwnGrant, type Lock, ownLock } from './lock.ts'
 import { type AcquireOptions, type ApiFunction, lockSettings, type TryAcquireOptions } from './options.ts'
 import { type LockRequest, lockRequests } from './request.ts'
@@ -9,7 +10,8 @@ import type { HeldByOther } from './waiting.ts'
  * Takes the lock, waiting for its holder up to `waitMs`.
  *
  * @throws AlonceError `LOCK_HELD` with `holder`, `fence` and `retryAfterMs`; `HELD_BY_CALLER`; `LEASE_EXPIRED` when the answer took longer
- * than the lease; `KEY_MISSING`, `KEY_INVALID`, `CONFIG_INVALID`; whatever the store throws
+ * than the lease; LeaseEndedError of a lock or operation around the call that has ended meanwhile; `KEY_MISSING`, `KEY_INVALID`, `CONFIG_INVALID`;
+ * whatever the store throws
  *
  * @example
  * await using lock = await acquireLock({ store, key: ['account', 7] })
@@ -19,7 +21,13 @@ export async function acquireLock(options: AcquireOptions): Promise<Lock> {
   const requests = requestsOf(options, 'acquireLock')
   const own = ownLock(requests, options.context)
   if (own) throw heldByCaller(own)
+  const around = leasesAround(options.context)
   const outcome = await acquireAll(requests)
+  const end = earlyEndOf(around)
+  if (end) {
+    await outcome.lock?.[Symbol.asyncDispose]()
+    throw end
+  }
   if (outcome.lock) return outcome.lock
   throw lockHeld(outcome.request, outcome.held)
 }

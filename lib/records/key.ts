@@ -1,7 +1,7 @@
 import { AlonceError } from '../errors.ts'
 import type { RecordKey } from './record.ts'
 
-/** What a key may be made of. `0`, `false` and `''` are values; `undefined` and `null` are missing parts, at any depth. */
+/** What a key may be made of. `0`, `false` and `''` are values; `undefined`, `null`, `[]` and `{}` are missing parts, at any depth. */
 export type KeyPart =
   | string
   | number

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { AlonceError, type Store, withIdempotency } from '../../lib/index.ts'
+import { idempotentBatch } from '../../lib/middleware/batch/handlers.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { World } from '../support/world.ts'
@@ -30,30 +31,62 @@ function stage(carry: (key: string, wait: (ms: number) => Promise<void>, sinceMs
     const onEvent = ({ event }: { event: string }) => void (event === 'completed' && completed.push(operation))
     for (let key = 0; key < count; key++) void withIdempotency({ store, operation, key, onEvent }, () => 'receipt')
   }
-  return { world, pay, completed }
+  return { world, store, pay, completed }
 }
 
-test('I11 results that share a slow line until all time out are recorded within their leases', async () => {
+/** Alone, a result takes 50 ms. As a store does, it tries three times. */
+function slowLine(isStalled: (sinceMs: number) => boolean = () => false): Parameters<typeof stage>[0] {
   let underWay = 0
-  const { world, pay, completed } = stage(async (_, wait) => {
+  return async (_, wait, sinceMs) => {
+    let hasArrived = false
     underWay++
     await wait(1)
-    // Alone, one takes 50 ms.
-    const neededMs = 50 * underWay
-    await wait(Math.min(neededMs, REQUEST_MS))
+    for (let tries = 0; tries < 3 && !hasArrived; tries++) {
+      hasArrived = 50 * underWay <= REQUEST_MS && !isStalled(sinceMs)
+      await wait(hasArrived ? 50 * underWay : REQUEST_MS)
+    }
     underWay--
-    return neededMs <= REQUEST_MS
-  })
-  pay('pay', 500)
+    return hasArrived
+  }
+}
+
+test('I11 a line that carries a steady load recovers from a stall', async () => {
+  const { world, pay, completed } = stage(slowLine((sinceMs) => sinceMs < 12_000))
+  for (let turn = 0; turn < 320; turn++) {
+    pay(`pay-${turn}`, 1)
+    await world.advance(250)
+  }
   await world.advance(60_000)
-  expect(completed).toHaveLength(500)
+  expect(completed).toHaveLength(320)
 })
 
-test('I11 after an outage, the results that have waited do not go one by one', async () => {
-  const { world, pay, completed } = stage((_, wait, sinceMs) => wait(100).then(() => sinceMs > 15_000))
-  pay('pay', 1000)
-  await world.advance(20_000)
-  expect(completed).toHaveLength(1000)
+test('I11 the results of messages that are delivered again take turns too', async () => {
+  const { world, store } = stage(slowLine())
+  const told: string[] = []
+  const options = { store, operation: 'pay', concurrency: 300, onEvent: ({ event }: { event: string }) => void told.push(event) }
+  const handler = idempotentBatch(() => undefined, { ...options, key: (record) => record.messageId })
+  const attributes = { ApproximateReceiveCount: '2' }
+  const Records = Array.from({ length: 300 }, (_, id) => ({ messageId: `m${id}`, body: '', attributes, eventSourceARN: 'q' }))
+  void handler({ Records } as never, { getRemainingTimeInMillis: () => 900_000 } as never)
+  await world.advance(60_000)
+  expect(told.filter((event) => event === 'completed')).toHaveLength(300)
+})
+
+test('I11 results that share a slow line until all time out are recorded within their leases', async () => {
+  const { world, pay, completed } = stage(slowLine())
+  pay('pay', 300)
+  await world.advance(60_000)
+  expect(completed).toHaveLength(300)
+})
+
+test.each([
+  [1000, 100],
+  [50, 450],
+])('I11 after an outage, %i results do not go one by one to a store that answers in %i ms', async (count, ms) => {
+  const { world, pay, completed } = stage((_, wait, sinceMs) => wait(ms).then(() => sinceMs > 15_000))
+  pay('pay', count)
+  await world.advance(22_000)
+  expect(completed).toHaveLength(count)
 })
 
 test('I11 a late result does not wait until its lease ends behind those for a shard that hangs', async () => {

@@ -7,15 +7,15 @@ import type { Rows } from '../../lib/stores/rows/rows.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
-/** A client that serves one request every 3 ms, in order, and can take none back. While it `loses`, it never settles them. */
-function stage() {
+/** A client that serves one request every `requestMs`, in order, and can take none back. While it `loses`, it never settles them. */
+function stage(requestMs = 3) {
   const world = new World()
   const runtime = world.client()
   const database = new MemoryRows(() => world.now)
   const client = { freeAtMs: 0, loses: false }
   const queued = async <T>(request: () => Promise<T>): Promise<T> => {
     if (client.loses) return new Promise(() => undefined)
-    client.freeAtMs = Math.max(client.freeAtMs, world.now) + 3
+    client.freeAtMs = Math.max(client.freeAtMs, world.now) + requestMs
     await sleep(runtime.timer, client.freeAtMs - world.now)
     return request()
   }
@@ -52,15 +52,15 @@ test('I11 operations that end together are all recorded, though that takes longe
   expect(await unrecorded(charged)).toEqual([])
 })
 
-test('I11 under steady load, a stall of the database loses no result, and the store recovers', async () => {
-  const { world, runtime, client, charged, pay, unrecorded } = stage()
-  for (let key = 0; key < 4000; key++) {
-    if (key === 500) client.freeAtMs = world.now + 10_000
+test.each([100, 20, 10])('I11 under %i payments a second, a stall loses no result, and the store recovers', async (perSecond) => {
+  const { world, runtime, client, charged, pay, unrecorded } = stage(300 / perSecond)
+  for (let key = 0; key < 40 * perSecond; key++) {
+    if (key === 5 * perSecond) client.freeAtMs = world.now + 10_000
     void pay(key, () => sleep(runtime.timer, 2000))
-    await world.advance(10)
+    await world.advance(1000 / perSecond)
   }
   await world.advance(70_000)
-  expect(charged.filter((key) => key >= 3000)).toHaveLength(1000)
+  expect(charged.filter((key) => key >= 30 * perSecond)).toHaveLength(10 * perSecond)
   expect(await unrecorded(charged)).toEqual([])
 })
 

@@ -6,6 +6,9 @@ import type { Store } from '../../stores/store.ts'
 
 type Begin = Replies['once.begin']
 
+/** One for each store: late results take turns with those of the same store object. */
+const readers = /* @__PURE__ */ new WeakMap<Store, Store>()
+
 /**
  * The store for a record that was delivered before, and so has probably run: a begin first reads, and only writes when it may
  * succeed. A refused write costs a write unit, a read half of one.
@@ -14,6 +17,12 @@ type Begin = Replies['once.begin']
  * otherwise. All else goes to the store as it is, whatever it can do.
  */
 export function readingFirst(store: Store): Store {
+  const made = readers.get(store) ?? readerOf(store)
+  readers.set(store, made)
+  return made
+}
+
+function readerOf(store: Store): Store {
   const execute = async (command: Command, options: SendOptions = {}): Promise<unknown> =>
     (command.type === 'once.begin' ? await refusal(store, command, options) : undefined) ?? store.execute(command, options)
   return new Proxy(store, {

@@ -1,5 +1,8 @@
 /** In small requests. A pool of ten connections serves so many well within the time of one. */
 const MAX_WEIGHT = 100
+/** A slower client gets what it has lately served in this time, in milliseconds: so long is its queue then (Little's law). */
+const QUEUE_MS = 500
+const MIN_WEIGHT = 4
 /** No request weighs more, so that none shuts the others out alone. */
 const HEAVY = MAX_WEIGHT / 2
 /** So many characters weigh as much as a request: the limit is a megabyte, a second of a slow line. */
@@ -31,18 +34,28 @@ export class Backlog {
   readonly #givenUp = new Set<Entry>()
   #weight = 0
   #givenUpWeight = 0
+  #served = { weight: 0, atMs: 0 }
   #waryUntilMs = Number.NEGATIVE_INFINITY
   #probeAtMs = Number.NEGATIVE_INFINITY
   #freshProbeAtMs = Number.NEGATIVE_INFINITY
 
   /** `undefined`: it must not be sent now. Times are those of the monotonic clock. */
   admit(request: Request, nowMs: number): Entry | undefined {
-    const isFull = nowMs < this.#waryUntilMs && this.#weight >= MAX_WEIGHT
+    const isFull = nowMs < this.#waryUntilMs && this.#weight >= this.#limit(nowMs)
     if (isFull && !this.#takeForProbe(request, nowMs)) return undefined
     const entry = { key: request.key, weight: Math.min(HEAVY, 1 + Math.floor(request.chars / CHARS_PER_REQUEST)) }
     this.#awaited.add(entry)
     this.#weight += entry.weight
     return entry
+  }
+
+  #limit(nowMs: number): number {
+    return Math.min(MAX_WEIGHT, Math.max(MIN_WEIGHT, this.#servedLately(nowMs)))
+  }
+
+  /** An exponential moving sum. Answers that came too late count too. */
+  #servedLately(nowMs: number): number {
+    return this.#served.weight * Math.exp(Math.min(0, this.#served.atMs - nowMs) / QUEUE_MS)
   }
 
   #takeForProbe({ key, chars }: Request, nowMs: number): boolean {
@@ -65,7 +78,8 @@ export class Backlog {
   }
 
   /** An answer in time shows that those that were given up are not in the way. If it has overtaken many, they stand in no common queue. */
-  answered(entry: Entry): void {
+  answered(entry: Entry, nowMs: number): void {
+    this.#served = { weight: this.#servedLately(nowMs) + entry.weight, atMs: nowMs }
     if (this.#awaited.has(entry)) {
       if (this.#givenUpWeight >= HEAVY) this.#waryUntilMs = Number.NEGATIVE_INFINITY
       for (const earlier of this.#givenUp) this.remove(earlier)

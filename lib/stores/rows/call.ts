@@ -175,7 +175,7 @@ export class RowsCall {
   #inTime<A>(answer: Promise<A>, entry: Entry): Promise<A> {
     const { rows, runtime, backlog } = this.#connection
     answer.then(
-      () => backlog.answered(entry),
+      () => backlog.answered(entry, runtime.clock.monotonic()),
       () => backlog.remove(entry),
     )
     return new Promise((resolve, reject) => {

@@ -286,7 +286,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
 
-  test.each(['functions', 'middy'])(
+  test.each(['functions', 'middy', 'acquireLock'])(
     'I52 while it waits for its lock does not start, and leaves the lock free: %s',
     async (entrance) => {
       const s = await stage(backend)
@@ -298,7 +298,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
       const call = outcome(
         entrance === 'middy'
           ? middy(charge).use(idempotent(options)).use(locked(lock))({}, {} as never)
-          : withIdempotency(options, () => withLock(lock, charge)),
+          : withIdempotency(options, () => (entrance === 'functions' ? withLock(lock, charge) : acquireLock(lock).then(charge))),
       )
       await s.world.advance(1000)
       await s.world.run(busy.release())

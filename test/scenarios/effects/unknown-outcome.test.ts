@@ -238,10 +238,15 @@ test('L36 a step that has run, and gives a generator, keeps the hold', async () 
   expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
 })
 
+const TOO_LARGE = { error: { code: 'RESULT_TOO_LARGE' } }
+const KEPT = { value: expect.stringMatching(/.{1000}/) }
+
 test.each([
-  ['never gets through is noted as too large', Number.POSITIVE_INFINITY, { error: { code: 'RESULT_TOO_LARGE' } }],
-  ['fails only a little longer than a small one is kept', 32_000, { value: expect.stringMatching(/.{1000}/) }],
-])('I11 after an outage, a large result that %s', async (_, failsMs, expected) => {
+  ['never gets through is noted as too large', { bytes: 100_000, failsMs: Number.POSITIVE_INFINITY }, TOO_LARGE],
+  ['a full disk has no room for is noted as too large', { bytes: 6000, failsMs: Number.POSITIVE_INFINITY }, TOO_LARGE],
+  ['fails only a little longer than a small one is kept', { bytes: 100_000, failsMs: 32_000 }, KEPT],
+  ['is of middle size and gets through at last is kept', { bytes: 6000, failsMs: 55_000 }, KEPT],
+])('I11 after an outage, a result that %s', async (_, { bytes, failsMs }, expected) => {
   const s = await stage(backends[0] as Backend)
   const a = s.actor()
   const sinceMs = s.world.now
@@ -251,7 +256,7 @@ test.each([
       : a.store.execute(command, given)
   const store = Object.assign(Object.create(a.store), { execute, now: () => a.store.now() })
   const options = { ...base(a), key: 'p1', onCrash: undefined, leaseMs: 60_000 }
-  await s.world.run(withIdempotency({ ...options, store }, () => randomBytes(100_000).toString('base64')))
+  await s.world.run(withIdempotency({ ...options, store }, () => randomBytes(bytes).toString('base64')))
   await s.world.advance(120_000)
   expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(expected)
 })
@@ -262,4 +267,13 @@ test('H1 stays held after a fetch handler that answers nothing', async () => {
   const post = () => s.world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k' } })))
   await post()
   expect((await post()).status).toBe(409)
+})
+
+test('I52 stays held where storeWhen throws on what a broken connection has left', async () => {
+  const s = await stage(backends[0] as Backend)
+  const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const options = { ...base(s.actor()), key: 'p1', onError: undefined, storeWhen: (result: unknown) => (result as Response).ok }
+  await s.world.run(withIdempotency(options, () => reset().catch(() => null)))
+  warned.mockRestore()
+  expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
 })

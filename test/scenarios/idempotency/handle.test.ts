@@ -121,6 +121,26 @@ describe.each(backends)('the operation handle on $name', (backend) => {
     expect(await s.record('charge', 'p1')).toMatchObject({ status: 'completed' })
   })
 
+  test('I7 an extension that is answered after the lease has ended throws', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const answer = work<void>()
+    const execute: Store['execute'] = async (command, given) => {
+      const reply = await a.store.execute(command, given)
+      if (command.type === 'once.extend') await answer.run()
+      return reply
+    }
+    let extended: unknown
+    const call = withIdempotency({ ...options(a), store: { ...a.store, execute } }, async (operation) => {
+      extended = await outcome(operation.extend(60_000))
+    })
+    await s.world.run(answer.begun)
+    await s.world.advance(LEASE + GRACE)
+    answer.finish()
+    await s.world.run(outcome(call))
+    expect(extended).toMatchObject({ error: { code: 'LEASE_EXPIRED' } })
+  })
+
   test('an extension that is refused after one without an answer is uncertain', async () => {
     const s = await stage(backend)
     const a = s.actor()
