@@ -4,6 +4,7 @@ import type { LeaseSignal } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
+import { noteLateResult } from '../stores/late-results.ts'
 import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
 import { type Claim, Delivery, type Details } from './claim.ts'
@@ -217,7 +218,7 @@ export class Attempt {
   /** Writes the completion and reports what came of it. Never throws but for a broken invariant. */
   async #store(result: StoredResult, timing: Timing, code?: UnstorableCode): Promise<Completion | 'failed'> {
     const { call, lease, owner } = this.claim
-    const { plan, key, traceparent } = call
+    const { plan, key, traceparent, limit } = call
     const transferMs = (result.body as Uint8Array).byteLength / SLOW_BYTES_PER_MS
     if (transferMs > plan.leaseMs) await lease.renew(transferMs).catch(() => undefined) // the completion finds out
     lease.pause()
@@ -233,7 +234,9 @@ export class Attempt {
       }),
     )
     try {
-      const { outcome } = await delivery.whileAwaited()
+      // Lambda freezes the process after the answer, and nothing is sent on.
+      const patienceMs = limit.isSet ? Math.min(plan.leaseMs, limit.leftMs(timing.startedAt)) / 2 : 0
+      const { outcome } = await delivery.whileAwaited(patienceMs)
       this.#reportCompletion(outcome, timing, code)
       return outcome
     } catch (error) {
@@ -252,7 +255,7 @@ export class Attempt {
         async () =>
           (await this.#completedWithout(command, SMALL_BYTES)) && this.#reportCompletion('completed', timing, 'RESULT_TOO_LARGE'),
       )
-      completed.catch(() => undefined) // it has been reported as failed
+      noteLateResult(plan.store, completed)
       return 'failed'
     } finally {
       lease.finish('finished')

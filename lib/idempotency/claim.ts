@@ -137,9 +137,9 @@ export class Delivery<R> {
   }
 
   /** As long as the lease, the invocation and the caller's patience allow. May be followed by `whileOurs`. */
-  whileAwaited(): Promise<R> {
+  whileAwaited(leastPatienceMs = 0): Promise<R> {
     const { lease, call } = this.#claim
-    const untilMs = this.#timing.startedAt.monotonic + PATIENCE_MS
+    const untilMs = this.#timing.startedAt.monotonic + Math.max(PATIENCE_MS, leastPatienceMs)
     const leftMs = (now: ClockReading): number =>
       call.limit.spareMs(Math.min(untilMs - now.monotonic, lease.recordLeftMs(now)), now)
     return this.#repeat(leftMs, (now) => call.limit.requestMs(now))

@@ -143,7 +143,7 @@ function bytesOf(result: StoredResult): Uint8Array {
 }
 
 const unreadable = (why: string, key: string, cause?: unknown): AlonceError =>
-  new AlonceError('RECORD_UNREADABLE', `The operation has run, but ${why}. It will not run again: repair or forget the record.`, {
+  new AlonceError('RECORD_UNREADABLE', `The operation has run, but ${why}. It runs again only if you forget the record.`, {
     key,
     cause,
   })

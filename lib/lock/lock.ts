@@ -7,6 +7,7 @@ import { startTiming } from '../lease/timing.ts'
 import type { Hint } from '../records/command.ts'
 import type { Fence, Holder } from '../records/record.ts'
 import { sleep } from '../runtime.ts'
+import { lateResultsOf } from '../stores/late-results.ts'
 import type { Store } from '../stores/store.ts'
 import type { GuardItem } from '../stores/transaction.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced } from './fenced.ts'
@@ -307,7 +308,7 @@ export interface ReleasedAll {
 /**
  * Releases every lock that this process holds through `store`, each whatever happens to another. Never throws. For a
  * process that shuts down: the signals of the handles abort with `released`. It does not wait for the code under them: let that
- * end first.
+ * end first. It does wait for results that are late (`completion-failed`), until they have arrived or their leases have ended.
  *
  * @example
  * process.once('SIGTERM', () => server.close(() => releaseAll(store).then(() => process.exit())))
@@ -315,6 +316,7 @@ export interface ReleasedAll {
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
   const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.release()))
   const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
+  await lateResultsOf(store)
   return { released: outcomes.length - failed.length, failed }
 }
 

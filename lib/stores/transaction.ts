@@ -101,11 +101,11 @@ export interface Within {
   ending(): Promise<'committed' | 'unknown' | 'unrecorded' | AlonceError>
 }
 
-/** One of the items that the caller gave to `transact` was refused. Nothing was written, and the operation goes on. */
+/** The condition of one of the items that the caller gave to `transact` does not hold. Nothing was written, and the operation goes on. */
 export class TransactionRefusedError extends AlonceError {
   /** Which of the caller's items, from 0. */
   readonly index: number
-  /** DynamoDB's word for it: `ConditionalCheckFailed`, `ValidationError`, … */
+  /** DynamoDB's word for it: `ConditionalCheckFailed`. */
   readonly reason: string
 
   constructor({ index, reason }: ItemRefused, key: RecordKey) {

@@ -2,13 +2,17 @@ import { refuseUnknown } from '../check.ts'
 import { type Address, addressOf } from './address.ts'
 import type { CallOptions } from './call-options.ts'
 import { ifMissing, notInstalled } from './clients.ts'
+import { lateResultsOf } from './late-results.ts'
 import type { Store } from './store.ts'
 
 export type OpenStoreOptions = CallOptions
 
 /** A store with the connections that it has made. */
 export interface OpenedStore extends Store, AsyncDisposable {
-  /** Ends the connections. Idle ones do not keep the process alive, so most programs need not call it. */
+  /**
+   * Ends the connections, after results that are late (`completion-failed`) have arrived or their leases have ended. Idle connections do not
+   * keep the process alive, so most programs need not call it.
+   */
   close(): Promise<void>
 }
 
@@ -23,7 +27,8 @@ export interface OpenedStore extends Store, AsyncDisposable {
  */
 export async function openStore(url: string | undefined, options: OpenStoreOptions = {}): Promise<OpenedStore> {
   refuseUnknown(options, 'openStore', ['requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
-  const { store, close } = await opened(addressOf(url), options)
+  const { store, close: disconnect } = await opened(addressOf(url), options)
+  const close = (): Promise<void> => lateResultsOf(store).then(disconnect)
   return Object.assign(store, { close, [Symbol.asyncDispose]: close })
 }
 

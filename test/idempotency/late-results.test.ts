@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest'
-import { AlonceError, type Store, withIdempotency } from '../../lib/index.ts'
+import { AlonceError, releaseAll, type Store, withIdempotency } from '../../lib/index.ts'
 import { idempotentBatch } from '../../lib/middleware/batch/handlers.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
+import { openStore } from '../../lib/stores/url.ts'
 import { World } from '../support/world.ts'
 
 const REQUEST_MS = 1000
@@ -61,7 +62,7 @@ test('I11 a line that carries a steady load recovers from a stall', async () => 
 })
 
 test('I11 the results of messages that are delivered again take turns too', async () => {
-  const { world, store } = stage(slowLine())
+  const { world, store } = stage(slowLine((sinceMs) => sinceMs < 5000))
   const told: string[] = []
   const options = { store, operation: 'pay', concurrency: 300, onEvent: ({ event }: { event: string }) => void told.push(event) }
   const handler = idempotentBatch(() => undefined, { ...options, key: (record) => record.messageId })
@@ -99,4 +100,41 @@ test('I11 a late result does not wait until its lease ends behind those for a sh
   pay('pay', 20)
   await world.advance(60_000)
   expect(completed).toEqual(Array(20).fill('pay'))
+})
+
+const awayFor =
+  (ms: number): Parameters<typeof stage>[0] =>
+  async (_, __, sinceMs) =>
+    sinceMs > ms
+
+test('I11 releaseAll waits for a late result', async () => {
+  const { world, store, pay, completed } = stage(awayFor(13_000))
+  pay('pay', 1)
+  await world.advance(11_000)
+  await world.run(releaseAll(store))
+  expect(completed).toEqual(['pay'])
+})
+
+test('I11 the store of a URL is not closed under a late result', async () => {
+  const world = new World()
+  const backAtMs = world.now + 13_000
+  const store = await openStore('memory:', { runtime: world.client() })
+  const execute = store.execute.bind(store)
+  store.execute = (command, options) =>
+    command.type === 'once.complete' && world.now < backAtMs
+      ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'away'))
+      : execute(command, options)
+  const told: string[] = []
+  await world.run(withIdempotency({ store, operation: 'pay', key: 1, onEvent: ({ event }) => void told.push(event) }, () => 1))
+  await world.run(store.close())
+  expect(told).toEqual(['started', 'completion-failed', 'completed'])
+})
+
+test('I11 on Lambda, which freezes after the answer, a result outlasts an outage of a third of the lease before it', async () => {
+  const { world, store } = stage(awayFor(20_000))
+  const told: string[] = []
+  const context = { getRemainingTimeInMillis: () => 90_000 }
+  const options = { store, operation: 'pay', key: 1, context }
+  await world.run(withIdempotency({ ...options, onEvent: ({ event }) => void told.push(event) }, () => 'receipt'))
+  expect(told).toEqual(['started', 'completed'])
 })

@@ -109,3 +109,14 @@ test('one large request that was given up does not keep small ones out', () => {
   const small = Array.from({ length: 40 }, (_, key) => backlog.admit({ key: String(key), chars: 100 }, 1000))
   expect(small).not.toContain(undefined)
 })
+
+test('once many requests were given up, those of what has begun have places that new work does not get', () => {
+  const backlog = new Backlog()
+  const given = Array.from({ length: 100 }, () => backlog.admit({ key: 'k', chars: 0 }, 0) as Entry)
+  for (const entry of given) backlog.giveUp(entry, 1000)
+  for (const entry of given) backlog.answered(entry, 2000)
+  const admitted = (isNew: boolean) =>
+    Array.from({ length: 200 }, () => backlog.admit({ key: 'k', chars: 0, isNew }, 2000)).filter(Boolean).length
+  expect(admitted(true)).toBeGreaterThan(10)
+  expect(admitted(false)).toBeGreaterThan(10)
+})

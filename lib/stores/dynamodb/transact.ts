@@ -97,7 +97,14 @@ export function guardItem(
   }
 }
 
-export const refusal = (item: ItemRefused, key: RecordKey): AlonceError => new TransactionRefusedError(item, key)
+/** Callers take a refusal for an answer, such as "not enough money". An item that is too large or of the wrong type is none. */
+export const refusal = (item: ItemRefused, key: RecordKey): AlonceError =>
+  item.reason === 'ConditionalCheckFailed'
+    ? new TransactionRefusedError(item, key)
+    : configInvalid(
+        'items',
+        `were not written: item ${item.index} is one that DynamoDB can't apply (${item.reason}). Check its types, paths and size.`,
+      )
 
 /** DynamoDB takes a hundred actions, of which one is ours. */
 const MAX_ITEMS = 99

@@ -17,6 +17,8 @@ const FRESH_PROBE_MS = 100
 interface Request {
   readonly key: string | undefined
   readonly chars: number
+  /** It would begin an operation or take a lock. Half of the room is kept for what has begun, whose lease is running. */
+  readonly isNew?: boolean
 }
 
 export interface Entry {
@@ -41,7 +43,7 @@ export class Backlog {
 
   /** `undefined`: it must not be sent now. Times are those of the monotonic clock. */
   admit(request: Request, nowMs: number): Entry | undefined {
-    const isFull = nowMs < this.#waryUntilMs && this.#weight >= this.#limit(nowMs)
+    const isFull = nowMs < this.#waryUntilMs && this.#weight >= this.#limit(nowMs) / (request.isNew ? 2 : 1)
     if (isFull && !this.#takeForProbe(request, nowMs)) return undefined
     const entry = { key: request.key, weight: Math.min(HEAVY, 1 + Math.floor(request.chars / CHARS_PER_REQUEST)) }
     this.#awaited.add(entry)

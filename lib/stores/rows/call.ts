@@ -42,6 +42,8 @@ function started<A>(request: () => Promise<A>): Promise<A> {
 
 /** One call of a store's method: what it sends to the database, and what it knows of the answers. */
 export class RowsCall {
+  /** See `Backlog`. */
+  isNew = false
   readonly #connection: Connection
   readonly #call: Call
   readonly #key: string | undefined
@@ -153,7 +155,7 @@ export class RowsCall {
   async ask<A extends Timed>(request: (rows: Rows) => Promise<A>, chars = 0): Promise<A> {
     const { rows, clock, backlog } = this.#connection
     const sent = this.#call.at
-    const entry = backlog.admit({ key: this.#key, chars }, sent.monotonic)
+    const entry = backlog.admit({ key: this.#key, chars, isNew: this.isNew }, sent.monotonic)
     this.#isHeldBack = !entry
     if (!entry) throw unanswered(rows.name, new Error('The client is still busy with requests that were given up'), false)
     this.#call.onRequest()

@@ -111,6 +111,7 @@ class RowStore implements Store {
 
   execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
     const call = new RowsCall(this.#connection, options, command.key)
+    call.isNew = OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered === true)
     const run = (stepAside?: () => void): Promise<Reply> =>
       this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call, stepAside))
     // What has begun goes first: its lease is running.

@@ -34,6 +34,20 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(a.named('completed')).toMatchObject([{ attempt: 1, requests: 1, durationMs: expect.any(Number) }])
   })
 
+  test('I34 an item that has grown too large is no condition that does not hold', async () => {
+    const s = await effectsStage()
+    const { Update } = s.accounts.add('alice', 5)
+    const note = (key: string) => {
+      const half = { UpdateExpression: `SET ${key} = :text`, ExpressionAttributeValues: { ':text': 'x'.repeat(250_000) } }
+      const item = { Update: { TableName: Update?.TableName, Key: Update?.Key, ...half } } as never
+      return s.world.run(outcome(withIdempotency({ ...options(s.actor()), key }, (operation) => operation.transact([item], 1))))
+    }
+    expect(await note('p1')).toEqual({ value: 1 })
+    expect(await note('p2')).toMatchObject({
+      error: { code: 'CONFIG_INVALID', message: expect.stringContaining('ValidationError') },
+    })
+  })
+
   test('I34 a crash before the transaction leaves neither; a crash after it leaves both', async () => {
     const s = await effectsStage()
     const [a, b, c] = [s.actor(), s.actor(), s.actor()]
