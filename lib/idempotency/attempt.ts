@@ -18,6 +18,8 @@ import { completeInTransaction, completeWithin, type TransactionOutcome } from '
 const LARGE_BYTES = 65_536
 /** From here on for a full disk, which still has room for the note that there is none. */
 const SMALL_BYTES = 256
+/** A sending and the pause before it take no longer. */
+const LAST_TRY_MS = 5000
 /** Some stores can't renew a lease while they write the result. It must last for a line as slow as this. */
 const SLOW_BYTES_PER_MS = 100
 
@@ -227,16 +229,16 @@ export class Attempt {
     const delivery = new Delivery(this.claim, timing, (options) =>
       plan.store.execute(command, { ...options, onUpload: lease.onUpload }).catch(async (error) => {
         // Only near the lease's end: until then an outage may pass, and the result get through.
-        const isLast = isLate && lease.recordLeftMs(timing.now()) < plan.leaseMs / 3
-        if (!(isLast && (await this.#completedWithout(command)))) throw error
+        const leftMs = lease.recordLeftMs(timing.now())
+        const isLast = isLate && leftMs < plan.leaseMs / 3
+        if (!(isLast && (await this.#completedWithout(command, leftMs < LAST_TRY_MS ? SMALL_BYTES : LARGE_BYTES)))) throw error
         code = 'RESULT_TOO_LARGE'
         return { outcome: 'completed' } as const
       }),
     )
     try {
       // Lambda freezes the process after the answer, and nothing is sent on.
-      const patienceMs = limit.isSet ? Math.min(plan.leaseMs, limit.leftMs(timing.startedAt)) / 2 : 0
-      const { outcome } = await delivery.whileAwaited(patienceMs)
+      const { outcome } = await delivery.whileAwaited(!limit.isSet)
       this.#reportCompletion(outcome, timing, code)
       return outcome
     } catch (error) {
@@ -250,11 +252,7 @@ export class Attempt {
       this.#report('completion-failed', timing, { code: isAlonceError(error) ? error.code : undefined })
       // The caller gets its answer now. A completion that arrives later still spares the next one another run.
       isLate = true
-      const completed = delivery.whileOurs().then(
-        (late) => this.#reportCompletion(late.outcome, timing, code),
-        async () =>
-          (await this.#completedWithout(command, SMALL_BYTES)) && this.#reportCompletion('completed', timing, 'RESULT_TOO_LARGE'),
-      )
+      const completed = delivery.whileOurs().then((late) => this.#reportCompletion(late.outcome, timing, code))
       noteLateResult(plan.store, completed)
       return 'failed'
     } finally {
@@ -265,7 +263,9 @@ export class Attempt {
   /** A large result may be more than the line or the server takes, each time anew. That the function has run matters more. */
   async #completedWithout(command: OnceComplete, fromBytes = LARGE_BYTES): Promise<boolean> {
     const { plan, limit } = this.claim.call
-    if ((command.result.body as Uint8Array).byteLength < fromBytes || plan.onUnstorable !== 'hold') return false
+    const { form, body } = command.result
+    // The note says that the function has succeeded.
+    if (form !== 'value' || (body as Uint8Array).byteLength < fromBytes || plan.onUnstorable !== 'hold') return false
     const options = { resent: true, timeoutMs: limit.requestMs(this.claim.startTiming().startedAt) }
     const reply = await plan.store.execute({ ...command, result: unstorable('RESULT_TOO_LARGE') }, options).catch(() => undefined)
     return reply?.outcome === 'completed'

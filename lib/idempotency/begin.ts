@@ -110,10 +110,10 @@ async function send(call: Call, { timing, sentAt, isRefused }: Sending): Promise
     decided = reply
   }
   try {
-    const reply = await store.execute(
-      { type: 'once.begin', key, owner, leaseMs, retainMs, fingerprint, hold, reconcile, label },
-      { sentAt, timeoutMs: limit.requestMs(sentAt), onCopy, onDecision, ...timing.options },
-    )
+    const command = { type: 'once.begin', key, owner, leaseMs, retainMs, fingerprint, hold, reconcile, label } as const
+    const options = { sentAt, timeoutMs: limit.requestMs(sentAt), onCopy, onDecision, ...timing.options }
+    const refusal = plan.refusalFirst && (await plan.refusalFirst(store, command, options))
+    const reply = refusal ?? (await store.execute(command, options))
     // After a result, too: it may be kept no longer when the copy arrives.
     if (isPending && reply.outcome !== 'started' && reply.outcome !== 'stale') await giveBack(call, { owner, unanswered: true })
     return { reply, owner, isPending }

@@ -8,7 +8,7 @@ import { startTiming, type Timing } from '../lease/timing.ts'
 import type { SendOptions, Started } from '../records/command.ts'
 import type { RecordKey } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
-import { backOffMs, sleep } from '../runtime.ts'
+import { backOffMs, type Runtime, sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { OwnedOperation } from './operation.ts'
 import type { ErrorPolicy, Plan } from './options.ts'
@@ -120,50 +120,50 @@ export class Claim {
 /** A write of the record's owner, sent again until there is an answer. */
 export class Delivery<R> {
   readonly #claim: Claim
+  readonly #runtime: Runtime
   readonly #timing: Timing
   readonly #send: (options: SendOptions) => Promise<R>
   readonly #firstSentAtMs: number
   #failures = 0
-  #isLate = false
   #failure: unknown
   /** A sending that may have been applied: no later refusal can say that nothing was written. */
   #unanswered: AlonceError | undefined
 
   constructor(claim: Claim, timing: Timing, send: (options: SendOptions) => Promise<R>) {
     this.#claim = claim
+    this.#runtime = claim.call.plan.store.runtime
     this.#timing = timing
     this.#send = send
     this.#firstSentAtMs = claim.call.plan.store.now(timing.startedAt).latest
   }
 
-  /** As long as the lease, the invocation and the caller's patience allow. May be followed by `whileOurs`. */
-  whileAwaited(leastPatienceMs = 0): Promise<R> {
+  /**
+   * As long as the lease, the invocation and the caller's patience allow. `isSentOn`: `whileOurs` follows, so it can afford to wait behind
+   * results that are late.
+   */
+  whileAwaited(isSentOn = false): Promise<R> {
     const { lease, call } = this.#claim
-    const untilMs = this.#timing.startedAt.monotonic + Math.max(PATIENCE_MS, leastPatienceMs)
+    const untilMs = this.#timing.startedAt.monotonic + PATIENCE_MS
     const leftMs = (now: ClockReading): number =>
       call.limit.spareMs(Math.min(untilMs - now.monotonic, lease.recordLeftMs(now)), now)
-    return this.#repeat(leftMs, (now) => call.limit.requestMs(now))
+    const send = (sentAt = this.#now()): Promise<R> => this.#sendOnce(sentAt, call.limit.requestMs(sentAt))
+    return this.#repeat(leftMs, () => {
+      if (this.#failures === 0) return send(this.#timing.startedAt)
+      return isSentOn && isCongested(call.plan.store) ? this.#inTurn(send, leftMs(this.#now())) : send()
+    })
   }
 
   /** As long as the lease lasts, though nobody waits for it any more, and beyond the invocation if its environment lives on. */
   whileOurs(): Promise<R> {
-    this.#isLate = true
-    return this.#repeat((now) => this.#claim.lease.recordLeftMs(now))
+    const leftMs = (now: ClockReading): number => this.#claim.lease.recordLeftMs(now)
+    return this.#repeat(leftMs, () => this.#inTurn(() => this.#sendOnce(this.#now())))
   }
 
-  async #repeat(leftMs: (now: ClockReading) => number, requestMs?: (now: ClockReading) => number | undefined): Promise<R> {
-    const { store } = this.#claim.call.plan
-    const { clock, timer } = store.runtime
-    const { startedAt, options } = this.#timing
-    const send = (sentAt: ClockReading = readClock(clock)): Promise<R> => {
-      const resent = this.#unanswered !== undefined
-      return this.#send({ resent, firstSentAtMs: this.#firstSentAtMs, sentAt, timeoutMs: requestMs?.(sentAt), ...options })
-    }
+  async #repeat(leftMs: (now: ClockReading) => number, send: () => Promise<R>): Promise<R> {
     for (;;) {
-      if (this.#failures > 0) await sleep(timer, this.#pauseMs(leftMs))
+      if (this.#failures > 0) await sleep(this.#runtime.timer, this.#pauseMs(leftMs))
       try {
-        if (this.#failures === 0) return await send(startedAt)
-        return await (this.#isLate || isCongested(store) ? this.#inTurn(send, leftMs) : send())
+        return await send()
       } catch (error) {
         this.#failures++
         this.#failure = error
@@ -172,22 +172,34 @@ export class Delivery<R> {
     }
   }
 
-  /** Those in front may be for a shard that hangs. So it goes out of turn while the lease leaves time for that, and not with all others. */
-  #inTurn(send: () => Promise<R>, leftMs: (now: ClockReading) => number): Promise<R> {
+  #sendOnce(sentAt: ClockReading, timeoutMs?: number): Promise<R> {
+    const resent = this.#unanswered !== undefined
+    return this.#send({ resent, firstSentAtMs: this.#firstSentAtMs, sentAt, timeoutMs, ...this.#timing.options })
+  }
+
+  /**
+   * Those in front may be for a shard that hangs. So it goes out of turn while the lease leaves time for that, and not with all others.
+   *
+   * @throws the last failure, if `leftMs` are over before, and the lease leaves time to send it later
+   */
+  #inTurn(send: () => Promise<R>, leftMs: number = Number.POSITIVE_INFINITY): Promise<R> {
     const { lease, call } = this.#claim
-    const { clock, random } = call.plan.store.runtime
-    const now = readClock(clock)
-    const urgentInMs = (lease.recordLeftMs(now) * (2 + random.fraction())) / 4
-    const window = windowOf(call.plan.store)
-    return urgentInMs > leftMs(now) ? window.send(send, leftMs(now), this.#failure) : window.send(send, urgentInMs)
+    const urgentInMs = (lease.recordLeftMs(this.#now()) * (2 + this.#runtime.random.fraction())) / 4
+    return windowOf(call.plan.store).send(send, Math.min(urgentInMs, leftMs), () => {
+      // The process may have stood still. After its lease too, an owner may complete while nobody has taken over (V7).
+      if (urgentInMs > leftMs && lease.recordLeftMs(this.#now()) > PAUSE_MS[1]) throw this.#failure
+    })
+  }
+
+  #now(): ClockReading {
+    return readClock(this.#runtime.clock)
   }
 
   /** @throws what the last sending has failed with, when there is no use or no time for another */
   #pauseMs(leftMs: (now: ClockReading) => number): number {
-    const { clock, random } = this.#claim.call.plan.store.runtime
-    const pauseMs = backOffMs(random, this.#failures - 1, PAUSE_MS)
+    const pauseMs = backOffMs(this.#runtime.random, this.#failures - 1, PAUSE_MS)
     const mayPass = isAlonceError(this.#failure) && (PASSING.has(this.#failure.code) || this.#failure.retryAfterMs)
-    if (mayPass && pauseMs <= leftMs(readClock(clock))) return pauseMs
+    if (mayPass && pauseMs <= leftMs(this.#now())) return pauseMs
     throw isAlonceError(this.#failure) ? (this.#unanswered ?? this.#failure) : this.#failure
   }
 }

@@ -4,7 +4,7 @@ import { askHook, isPromise, type OnEvent } from '../events.ts'
 import type { LeaseSignal } from '../lease/ended.ts'
 import { ABORTS } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
-import type { SendOptions } from '../records/command.ts'
+import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
 import type { KeyPart } from '../records/key.ts'
 import type { Fence } from '../records/record.ts'
 import { DAY_MS } from '../records/time.ts'
@@ -110,6 +110,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
 /** The options, checked once, with their defaults. Shared by all calls and never changed. */
 export interface Plan {
   readonly store: Store
+  /** Asked before each begin, which is sent only if this has no answer. */
+  readonly refusalFirst?: (store: Store, begin: OnceBegin, options: SendOptions) => Promise<Replies['once.begin'] | undefined>
   readonly operation: string
   readonly key: (args: readonly unknown[]) => KeyPart
   readonly scope: ((args: readonly unknown[]) => KeyPart) | undefined

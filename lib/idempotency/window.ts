@@ -30,15 +30,15 @@ class SendWindow {
     this.#store = store
   }
 
-  /** After `patienceMs` it is sent out of turn. @throws `refusal` instead, if there is one */
-  async send<R>(request: () => Promise<R>, patienceMs: number, refusal?: unknown): Promise<R> {
+  /** After `patienceMs` it is sent out of turn, unless `onOverdue` throws. */
+  async send<R>(request: () => Promise<R>, patienceMs: number, onOverdue: () => void): Promise<R> {
     const { clock, timer } = this.#store.runtime
     const turn = new AbortController()
     this.#waiting.add(turn)
     this.#admit()
     await sleep(timer, patienceMs, turn.signal)
     if (this.#waiting.delete(turn)) {
-      if (refusal) throw refusal
+      onOverdue()
       this.#underWay++
     }
     const sentAtMs = clock.monotonic()

@@ -61,7 +61,7 @@ test('I11 a line that carries a steady load recovers from a stall', async () => 
   expect(completed).toHaveLength(320)
 })
 
-test('I11 the results of messages that are delivered again take turns too', async () => {
+test('I11 the results of messages that are delivered again take turns too, and are waited for', async () => {
   const { world, store } = stage(slowLine((sinceMs) => sinceMs < 5000))
   const told: string[] = []
   const options = { store, operation: 'pay', concurrency: 300, onEvent: ({ event }: { event: string }) => void told.push(event) }
@@ -69,7 +69,8 @@ test('I11 the results of messages that are delivered again take turns too', asyn
   const attributes = { ApproximateReceiveCount: '2' }
   const Records = Array.from({ length: 300 }, (_, id) => ({ messageId: `m${id}`, body: '', attributes, eventSourceARN: 'q' }))
   void handler({ Records } as never, { getRemainingTimeInMillis: () => 900_000 } as never)
-  await world.advance(60_000)
+  await world.advance(15_000)
+  await world.run(releaseAll(store))
   expect(told.filter((event) => event === 'completed')).toHaveLength(300)
 })
 
@@ -130,11 +131,28 @@ test('I11 the store of a URL is not closed under a late result', async () => {
   expect(told).toEqual(['started', 'completion-failed', 'completed'])
 })
 
-test('I11 on Lambda, which freezes after the answer, a result outlasts an outage of a third of the lease before it', async () => {
-  const { world, store } = stage(awayFor(20_000))
+test.each([5000, 15_000])('I11 results are still stored after the process has stood still from %i ms on', async (ms) => {
+  let isAway = true
+  const { world, pay, completed } = stage((_, wait) => wait(1000).then(() => !isAway))
+  pay('early', 10)
+  await world.advance(11_000)
+  pay('pay', 10)
+  await world.advance(ms)
+  world.now += 120_000
+  isAway = false
+  await world.advance(10_000)
+  expect(completed).toHaveLength(20)
+})
+
+test('I11 on Lambda, which freezes after the answer, a result does not wait for its turn before it', async () => {
+  const { world, store, pay } = stage((key, wait, sinceMs) => {
+    const hangs = key.includes('elsewhere')
+    return wait(hangs ? 3 * REQUEST_MS : 2).then(() => !hangs && sinceMs > 17_000)
+  })
+  pay('elsewhere', 20)
+  await world.advance(15_000)
   const told: string[] = []
-  const context = { getRemainingTimeInMillis: () => 90_000 }
-  const options = { store, operation: 'pay', key: 1, context }
+  const options = { store, operation: 'pay', key: 1, context: { getRemainingTimeInMillis: () => 30_000 } }
   await world.run(withIdempotency({ ...options, onEvent: ({ event }) => void told.push(event) }, () => 'receipt'))
   expect(told).toEqual(['started', 'completed'])
 })

@@ -5,7 +5,6 @@ import { memoryStore } from 'alonce/memory'
 import { locked } from 'alonce/middy'
 import type { DynamoDBRecord, KinesisStreamRecord } from 'aws-lambda'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { readingFirst } from '../../lib/middleware/batch/reading-first.ts'
 import { type RecordOutcome, runInOrder } from '../../lib/middleware/batch/runner.ts'
 import { message, orderOf } from '../scenarios/batch/stage.ts'
 
@@ -272,8 +271,7 @@ test('a store that reads first can do whatever the store can do', async () => {
     key: () => 'k',
   })
   expect(identifiers(await handler({ Records: [message('o1', { receiveCount: 2 })] }, context))).toEqual([])
-  const { capabilities, name } = readingFirst(store)
-  expect({ capabilities, name }).toMatchObject({ capabilities: { reads: 1 }, name: 'counting' })
+  expect(store.capabilities.reads).toBe(1)
 })
 
 test('a record that is too busy to be read is no outage: its message does not run unprotected', async () => {

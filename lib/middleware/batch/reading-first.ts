@@ -1,40 +1,18 @@
 import { AlonceError, isAlonceError } from '../../errors.ts'
-import type { Command, OnceBegin, Replies, SendOptions } from '../../records/command.ts'
+import type { OnceBegin, Replies, SendOptions } from '../../records/command.ts'
 import { onceTransition } from '../../records/operation-rules.ts'
 import type { OnceRecord } from '../../records/record.ts'
 import type { Store } from '../../stores/store.ts'
 
 type Begin = Replies['once.begin']
 
-/** One for each store: late results take turns with those of the same store object. */
-const readers = /* @__PURE__ */ new WeakMap<Store, Store>()
-
 /**
- * The store for a record that was delivered before, and so has probably run: a begin first reads, and only writes when it may
- * succeed. A refused write costs a write unit, a read half of one.
+ * For a record that was delivered before, and so has probably run: a begin first reads, and only writes when it may succeed. A refused
+ * write costs a write unit, a read half of one.
  *
- * What a read says of a refusal is what the transition itself says, so nothing is decided here that the store would decide
- * otherwise. All else goes to the store as it is, whatever it can do.
+ * What a read says of a refusal is what the transition itself says, so nothing is decided here that the store would decide otherwise.
  */
-export function readingFirst(store: Store): Store {
-  const made = readers.get(store) ?? readerOf(store)
-  readers.set(store, made)
-  return made
-}
-
-function readerOf(store: Store): Store {
-  const execute = async (command: Command, options: SendOptions = {}): Promise<unknown> =>
-    (command.type === 'once.begin' ? await refusal(store, command, options) : undefined) ?? store.execute(command, options)
-  return new Proxy(store, {
-    get: (target, name) => {
-      if (name === 'execute') return execute
-      const member: unknown = Reflect.get(target, name, target)
-      return typeof member === 'function' ? member.bind(target) : member
-    },
-  })
-}
-
-async function refusal(store: Store, command: OnceBegin, options: SendOptions): Promise<Begin | undefined> {
+export async function refusalByReading(store: Store, command: OnceBegin, options: SendOptions): Promise<Begin | undefined> {
   const record = await read(store, command, options)
   if (!record) return undefined
   const now = store.now()

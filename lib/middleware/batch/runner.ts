@@ -8,7 +8,7 @@ import type { Plan } from '../../idempotency/options.ts'
 import { type LambdaContext, TimeLimit } from '../../lease/invocation.ts'
 import { readClock } from '../../stores/server-clock.ts'
 import type { BatchSettings, RecordFailure, RecordHandler } from './options.ts'
-import { readingFirst } from './reading-first.ts'
+import { refusalByReading } from './reading-first.ts'
 
 /** What Lambda wants to hear, when the trigger reports batch item failures. */
 export interface BatchResponse {
@@ -76,7 +76,7 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
   const orderKeys = [group === undefined ? undefined : `group ${group}`, key && `key ${key}`].filter(
     (orderKey) => orderKey !== undefined,
   )
-  const known = source.isRetry(record) ? { ...plan, store: readingFirst(plan.store) } : plan
+  const known = source.isRetry(record) ? { ...plan, refusalFirst: refusalByReading } : plan
   const run: Task['run'] = (mayStart) => runRecord(known, { args: [record], context, mayStart }, () => handler(record, context))
   return { orderKeys, run }
 }

@@ -138,6 +138,6 @@ function judge(given: HttpIdempotencyOptions<unknown>['storeWhen']): (statusCode
   if (!given) return isFinal
   // Elsewhere it is a function of the result. Such a one refuses every number, and each repetition would run.
   if (Object.keys(STATUS_CODES).every((status) => readable(() => !unrejected(given(Number(status))))))
-    throw configInvalid('storeWhen', 'stores no response at all. It gets the status, a number: (status) => status < 300.')
+    throw configInvalid('storeWhen', 'stores no response at all. It gets the status, a number: (status) => status < 400.')
   return (statusCode) => askHook('storeWhen', () => given(statusCode), isFinal(statusCode))
 }

@@ -1,13 +1,13 @@
 import { type LogIndex, NO_HARD_STATE } from '../core/entry.ts'
 import type { Disk } from './disk.ts'
 import { failStop } from './fail-stop.ts'
-import { assertUsage, missing, refused } from './failure.ts'
+import { assertUsage, ignoreShortage, missing, refused } from './failure.ts'
 import { type Identity, MAX_CLUSTER_ID_BYTES, markName, sortListing } from './files.ts'
 import { RaftLog } from './log.ts'
 import { finishRecovery, type Recovered, type Restore, recover } from './recovery.ts'
 import { RetainedEntries } from './retained-entries.ts'
 import { SECTOR } from './sectors.ts'
-import { beginSegment, SegmentWriter, type WritePosition } from './segment.ts'
+import { beginSegment, markNewest, SegmentWriter, type WritePosition } from './segment.ts'
 import { Snapshots } from './snapshot.ts'
 import { MAX_CHUNK_BYTES } from './snapshot-file.ts'
 import { createZeroed, segmentSectors } from './spare-segment.ts'
@@ -65,6 +65,7 @@ async function resume(disk: Disk, settings: OwnSettings, state: Recovered): Prom
     cut: state.end.cut,
   })
   try {
+    await markNewest(disk, sequence).catch(ignoreShortage)
     if (state.snapshot) await snapshots.resume(state.snapshot)
     if (state.installing && state.snapshot) await log.installSnapshot(state.snapshot.meta, [])
     return log

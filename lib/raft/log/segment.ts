@@ -238,8 +238,9 @@ export class SegmentWriter {
 }
 
 /** Only once the segment is durable. The mark need not be: an older one demands less. */
-async function markNewest(disk: Disk, sequence: number): Promise<void> {
+export async function markNewest(disk: Disk, sequence: number): Promise<void> {
   const { marks } = sortListing(await disk.list())
+  if (sequence === 1 || marks.includes(sequence)) return
   await (await disk.create(markName(sequence))).close()
   for (const older of marks) await disk.remove(markName(older))
 }

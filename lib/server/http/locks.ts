@@ -49,7 +49,9 @@ async function view(record: AlonceRecord | undefined, nowMs: number): Promise<ob
 
 export const locks: Resource = {
   path: '/v1/locks/{name}',
-  parameters: { name: "As alonce ls shows it: account/7 is the library's ['account', '7'], and account/=7 is ['account', 7]." },
+  parameters: {
+    name: "As alonce ls shows it: account/7 is the library's ['account', '7'], and account/=7 is ['account', 7]. With that / or = percent-encoded, it is another lock.",
+  },
   keyOf,
   states: ['free', 'held'],
   view,

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import type { MemberId } from '../../../lib/raft/core/entry.ts'
 import type { LogFailure } from '../../../lib/raft/log/failure.ts'
+import { markName } from '../../../lib/raft/log/files.ts'
 import { openLog } from '../../../lib/raft/log/open.ts'
 import { recover } from '../../../lib/raft/log/recovery.ts'
 import { SimulatedDisk } from '../../simulation/disk.ts'
@@ -204,6 +205,14 @@ describe('what an interrupted step left is cleaned up', () => {
     expect([log.lastIndex, log.snapshot?.index]).toEqual([70, 30])
     expect(log.firstIndex).toBeLessThanOrEqual(31)
     expect(disk.names()).not.toContain(segment(1))
+  })
+
+  test('a mark that was not made is made at the next start', async () => {
+    const disk = await longLog()
+    await disk.remove(markName(5))
+    for (const _ of [1, 2]) await (await openLog(disk, identity, restart)).close()
+    await disk.remove(segment(5))
+    expect((await refusalOf(disk)).message).toContain('The newest segment is missing')
   })
 
   test('a log that is made in the place of another, as by a recovery, does not miss that one’s segments', async () => {

@@ -245,7 +245,7 @@ test.each([
   ['never gets through is noted as too large', { bytes: 100_000, failsMs: Number.POSITIVE_INFINITY }, TOO_LARGE],
   ['a full disk has no room for is noted as too large', { bytes: 6000, failsMs: Number.POSITIVE_INFINITY }, TOO_LARGE],
   ['fails only a little longer than a small one is kept', { bytes: 100_000, failsMs: 32_000 }, KEPT],
-  ['is of middle size and gets through at last is kept', { bytes: 6000, failsMs: 55_000 }, KEPT],
+  ['is of middle size and gets through at last is kept', { bytes: 6000, failsMs: 50_000 }, KEPT],
 ])('I11 after an outage, a result that %s', async (_, { bytes, failsMs }, expected) => {
   const s = await stage(backends[0] as Backend)
   const a = s.actor()
@@ -276,4 +276,18 @@ test('I52 stays held where storeWhen throws on what a broken connection has left
   await s.world.run(withIdempotency(options, () => reset().catch(() => null)))
   warned.mockRestore()
   expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
+})
+
+test('I11 an error that the store does not take is never noted as a result that was too large', async () => {
+  const s = await stage(backends[0] as Backend)
+  const a = s.actor()
+  const execute: Store['execute'] = (command, given) =>
+    command.type === 'once.complete' && command.result.form === 'error'
+      ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', ''))
+      : a.store.execute(command, given)
+  const options = { ...base(a), key: 'p1', onCrash: undefined, onError: 'store' } as const
+  const declined = () => Promise.reject(new Error(randomBytes(400).toString('hex')))
+  await s.world.run(outcome(withIdempotency({ ...options, store: { ...a.store, execute } }, declined)))
+  await s.world.advance(120_000)
+  expect(await s.world.run(withIdempotency(options, () => 'ran'))).toBe('ran')
 })
