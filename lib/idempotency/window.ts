@@ -1,8 +1,13 @@
+import { isAlonceError } from '../errors.ts'
 import { sleep } from '../runtime.ts'
 import type { Store } from '../stores/store.ts'
 
 /** Twice as many requests as are answered within this time still arrive within the second that a request may take. */
 const QUICK_MS = 400
+
+/** What was refused fills no line. To hold back then would leave a throttled store's capacity to new begins. */
+const isRefusal = (error: unknown): boolean =>
+  isAlonceError(error) && error.maybeApplied === false && (error.cause as Error | undefined)?.name !== 'TimeoutError'
 
 const windows = /* @__PURE__ */ new WeakMap<Store, SendWindow>()
 
@@ -17,7 +22,7 @@ export function windowOf(store: Store): SendWindow {
 
 /**
  * How many late results a store is sent at once. All at once, they would share a slow line until each times out, and begin anew until their
- * leases end. So one goes first, each quick answer makes room for one more, as does a whole round of slow ones, and a failure halves the
+ * leases end. So one goes first, each quick answer makes room for one more, as does a whole round of slow ones, and a time-out halves the
  * room (Jacobson, Congestion Avoidance and Control, 1988).
  */
 class SendWindow {
@@ -47,7 +52,7 @@ class SendWindow {
       this.#size += clock.monotonic() - sentAtMs < QUICK_MS ? 1 : 1 / this.#size
       return reply
     } catch (error) {
-      this.#size = Math.ceil(this.#size / 2)
+      this.#size = isRefusal(error) ? this.#size + 1 : Math.ceil(this.#size / 2)
       throw error
     } finally {
       this.#underWay--

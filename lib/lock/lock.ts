@@ -311,7 +311,8 @@ export interface ReleasedAll {
  * end first. It does wait for results that are late (`completion-failed`), until they have arrived or their leases have ended.
  *
  * @example
- * process.once('SIGTERM', () => server.close(() => releaseAll(store).then(() => process.exit())))
+ * // `drain` waits for your handlers. `server.close` does not, if their clients have hung up.
+ * process.once('SIGTERM', () => drain().then(() => releaseAll(store)).then(() => process.exit()))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
   const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.release()))

@@ -14,7 +14,10 @@ export interface EmbeddedNode extends AsyncDisposable {
   /** Where this machine reaches it: `127.0.0.1:7420`. */
   readonly address: string
   readonly store: RaftStore
-  /** Answers what is under way, hands its leadership over, and frees port and folder. Until then the member keeps the process alive. */
+  /**
+   * Answers the requests that it has, hands its leadership over, and frees port and folder. Until then the member keeps the process alive.
+   * It does not wait for your operations, whose results would be lost: stop it last.
+   */
   stop(): Promise<void>
 }
 
@@ -24,7 +27,11 @@ export interface EmbeddedNode extends AsyncDisposable {
  *
  * @example
  * const node = await startRaftNode({ data: './alonce-data' })
- * process.once('SIGTERM', () => node.stop())
+ * process.once('SIGTERM', async () => {
+ *   await drain() // your own: takes no more work, and waits for what is running
+ *   await releaseAll(node.store)
+ *   await node.stop()
+ * })
  *
  * @throws AlonceError `CONFIG_INVALID`; `STORE_UNAVAILABLE` if folder or port are in use, or the disk fails; `STORE_SCHEMA` if the files
  * can't be used. If `signal` ends the wait, its reason

@@ -9,7 +9,10 @@ import { World } from '../support/world.ts'
 const REQUEST_MS = 1000
 
 /** `carry` takes a result to the store, and says whether it has arrived. */
-function stage(carry: (key: string, wait: (ms: number) => Promise<void>, sinceMs: number) => Promise<boolean>) {
+function stage(
+  carry: (key: string, wait: (ms: number) => Promise<void>, sinceMs: number) => Promise<boolean>,
+  failure: object = { maybeApplied: true },
+) {
   const world = new World()
   const runtime = world.client()
   const startMs = world.now
@@ -23,7 +26,7 @@ function stage(carry: (key: string, wait: (ms: number) => Promise<void>, sinceMs
     async execute(command, options) {
       const isLost =
         command.type === 'once.complete' && !(await carry(command.key, (ms) => sleep(runtime.timer, ms), world.now - startMs))
-      if (isLost) throw new AlonceError('STORE_UNAVAILABLE', 'timed out', { maybeApplied: true })
+      if (isLost) throw new AlonceError('STORE_UNAVAILABLE', 'timed out', failure)
       return real.execute(command, options)
     },
   }
@@ -74,8 +77,14 @@ test('I11 the results of messages that are delivered again take turns too, and a
   expect(told.filter((event) => event === 'completed')).toHaveLength(300)
 })
 
-test('I11 results that share a slow line until all time out are recorded within their leases', async () => {
-  const { world, pay, completed } = stage(slowLine())
+test.each([
+  ['completions', { maybeApplied: true }],
+  ['uploads before them, as on DynamoDB,', { maybeApplied: false, cause: new DOMException('', 'TimeoutError') }],
+])('I11 %s that share a slow line until all time out get through within their leases', async (_, failure) => {
+  const { world, pay, completed } = stage(
+    slowLine((sinceMs) => sinceMs < 15_000),
+    failure,
+  )
   pay('pay', 300)
   await world.advance(60_000)
   expect(completed).toHaveLength(300)
@@ -155,4 +164,23 @@ test('I11 on Lambda, which freezes after the answer, a result does not wait for 
   const options = { store, operation: 'pay', key: 1, context: { getRemainingTimeInMillis: () => 30_000 } }
   await world.run(withIdempotency({ ...options, onEvent: ({ event }) => void told.push(event) }, () => 'receipt'))
   expect(told).toEqual(['started', 'completed'])
+})
+
+test('I11 results that a store refuses, as under throttling, do not wait for each other', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const store = memoryStore({ runtime })
+  const execute = store.execute.bind(store)
+  const tried = new Set<string>()
+  store.execute = async (command, options) => {
+    if (command.type !== 'once.complete') return execute(command, options)
+    tried.add(command.key)
+    await sleep(runtime.timer, REQUEST_MS)
+    throw new AlonceError('STORE_UNAVAILABLE', 'throttled', { maybeApplied: false })
+  }
+  for (let key = 0; key < 50; key++) void withIdempotency({ store, operation: 'pay', key, onEvent: () => undefined }, () => 1)
+  await world.advance(20_000)
+  tried.clear()
+  await world.advance(4000)
+  expect(tried.size).toBe(50)
 })
