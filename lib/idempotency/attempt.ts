@@ -221,7 +221,8 @@ export class Attempt {
   async #store(result: StoredResult, timing: Timing, code?: UnstorableCode): Promise<Completion | 'failed'> {
     const { call, lease, owner } = this.claim
     const { plan, key, traceparent, limit } = call
-    const transferMs = (result.body as Uint8Array).byteLength / SLOW_BYTES_PER_MS
+    const bytes = (result.body as Uint8Array).byteLength
+    const transferMs = bytes / SLOW_BYTES_PER_MS
     if (transferMs > plan.leaseMs) await lease.renew(transferMs).catch(() => undefined) // the completion finds out
     lease.pause()
     const command = { type: 'once.complete', key, owner, result: { ...result, traceparent }, retainMs: plan.retainMs } as const
@@ -237,8 +238,8 @@ export class Attempt {
       }),
     )
     try {
-      // Lambda freezes the process after the answer, and nothing is sent on.
-      const { outcome } = await delivery.whileAwaited(!limit.isSet)
+      // Lambda freezes the process after the answer, and nothing is sent on. Nor is a large result, if its note gets through.
+      const { outcome } = await delivery.whileAwaited(!limit.isSet && bytes < LARGE_BYTES)
       this.#reportCompletion(outcome, timing, code)
       return outcome
     } catch (error) {
@@ -253,7 +254,9 @@ export class Attempt {
       // The caller gets its answer now. A completion that arrives later still spares the next one another run.
       isLate = true
       const completed = delivery.whileOurs().then((late) => this.#reportCompletion(late.outcome, timing, code))
-      noteLateResult(plan.store, completed)
+      completed.catch(() => undefined) // it has been reported as failed
+      // An invocation that waited for it would time out, and that causes the very duplicate.
+      if (!limit.isSet) noteLateResult(plan.store, completed)
       return 'failed'
     } finally {
       lease.finish('finished')

@@ -42,7 +42,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /**
    * How long the record stays an attempt's own without a sign of life, in milliseconds: renewed at a third of it while the function
    * runs, and never beyond the invocation by more than a second (on DynamoDB 4). So a crashed function holds its key for a minute.
-   * Work that blocks the event loop for longer, or that can't be undone, needs a longer lease, or `onCrash: 'hold'`. Default: 60 s.
+   * Work that blocks the event loop needs three times its length; work that can't be undone, `onCrash: 'hold'`. Default: 60 s.
    */
   readonly leaseMs?: number | undefined
   /**
@@ -366,7 +366,7 @@ export interface CrashedAttempt {
   readonly ageMs: number
   /** What it had checkpointed, or attempts before it. */
   readonly checkpoints: { readonly [name: string]: unknown }
-  /** Aborts when the finding out takes longer than its own lease. */
+  /** As the operation's: its lease is renewed, so give the look-up a time-out of its own. */
   readonly signal: LeaseSignal
   /** The key under which it has asked another system: ask that one what became of it. */
   downstreamKey(name: string): string

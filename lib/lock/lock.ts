@@ -26,9 +26,9 @@ export interface Lock extends AsyncDisposable, Disposable {
   readonly locks: readonly Lock[]
   /** The unguessable id of this grant. It is enough to release the lock: keep it out of logs. */
   readonly owner: string
-  /** Aborts when the lock is over, for whatever reason. Hand it to `fetch` and the like. */
+  /** Aborts when the lock is over. Hand it to `fetch` and the like. Not under a stream or `Response` that was returned: use `assertHeld`. */
   readonly signal: LeaseSignal
-  /** Milliseconds for which the lock can still be trusted; 0 when it is over. */
+  /** Milliseconds for which its lease can still be trusted; 0 when it is over. `timeoutMs` and the invocation may end it sooner. */
   remainingMs(): number
   /**
    * Throws when the lock is over, by reading the clocks: at once after a pause, before any timer has fired.
@@ -308,7 +308,7 @@ export interface ReleasedAll {
 /**
  * Releases every lock that this process holds through `store`, each whatever happens to another. Never throws. For a
  * process that shuts down: the signals of the handles abort with `released`. It does not wait for the code under them: let that
- * end first. It does wait for results that are late (`completion-failed`), until they have arrived or their leases have ended.
+ * end first. Except on Lambda, it waits for results that are late (`completion-failed`), until they have arrived or their leases have ended.
  *
  * @example
  * // `drain` waits for your handlers. `server.close` does not, if their clients have hung up.

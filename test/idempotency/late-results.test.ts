@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
 import { AlonceError, releaseAll, type Store, withIdempotency } from '../../lib/index.ts'
 import { idempotentBatch } from '../../lib/middleware/batch/handlers.ts'
@@ -71,7 +72,7 @@ test('I11 the results of messages that are delivered again take turns too, and a
   const handler = idempotentBatch(() => undefined, { ...options, key: (record) => record.messageId })
   const attributes = { ApproximateReceiveCount: '2' }
   const Records = Array.from({ length: 300 }, (_, id) => ({ messageId: `m${id}`, body: '', attributes, eventSourceARN: 'q' }))
-  void handler({ Records } as never, { getRemainingTimeInMillis: () => 900_000 } as never)
+  void handler({ Records } as never, { getRemainingTimeInMillis: () => Number.POSITIVE_INFINITY } as never)
   await world.advance(15_000)
   await world.run(releaseAll(store))
   expect(told.filter((event) => event === 'completed')).toHaveLength(300)
@@ -183,4 +184,27 @@ test('I11 results that a store refuses, as under throttling, do not wait for eac
   tried.clear()
   await world.advance(4000)
   expect(tried.size).toBe(50)
+})
+
+test('I11 on Lambda, releaseAll does not wait for a late result until the invocation times out', async () => {
+  const { world, store } = stage(awayFor(60_000))
+  const endMs = world.now + 15_000
+  const context = { getRemainingTimeInMillis: () => endMs - world.now }
+  await world.run(withIdempotency({ store, operation: 'pay', key: 1, context, onEvent: () => undefined }, () => 'receipt'))
+  const answeredAtMs = world.now
+  await world.run(releaseAll(store))
+  expect(world.now).toBe(answeredAtMs)
+})
+
+test('I11 a large result is not noted as too large for the results that hang in front of it', async () => {
+  const { world, store, pay } = stage((key, wait, sinceMs) => {
+    const hangs = key.includes('elsewhere')
+    return wait(hangs ? 3 * REQUEST_MS : 2).then(() => !hangs && sinceMs > 17_000)
+  })
+  pay('elsewhere', 20)
+  await world.advance(15_000)
+  const large = randomBytes(100_000).toString('base64')
+  const call = () => world.run(withIdempotency({ store, operation: 'pay', key: 1, onEvent: () => undefined }, () => large))
+  await call()
+  expect(await call()).toBe(large)
 })

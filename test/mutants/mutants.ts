@@ -602,8 +602,8 @@ const bugs = {
     },
     {
       name: 'a batch starts messages when its time is up',
-      find: 'limit.leftMs(readClock(clock)) > minRemainingMs',
-      replace: 'limit.leftMs(readClock(clock)) > 0 - minRemainingMs',
+      find: 'limit.workLeftMs(readClock(clock)) > minRemainingMs',
+      replace: 'limit.workLeftMs(readClock(clock)) > 0 - minRemainingMs',
     },
     {
       name: 'a redelivered message is not read first',

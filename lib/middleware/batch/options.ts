@@ -9,8 +9,8 @@ export interface BatchOptions<R> extends Omit<IdempotencyOptions<[record: R]>, '
   /** How many records run at once, 1 to 1000. Default: 10. */
   readonly concurrency?: number | undefined
   /**
-   * No record is started with less than this left of the invocation, in milliseconds: it is returned as failed and delivered
-   * again. Give it what a record takes, and the function never dies in the middle of one. Default: 1000.
+   * No record is started with less than this left until its `signal` aborts, at most 500 ms before the invocation's end: it is
+   * returned as failed and delivered again. In milliseconds; give it the longest that a record takes. Default: 1000.
    */
   readonly minRemainingMs?: number | undefined
   /** Told of each record that is returned as failed. Default: a line of JSON on the console, with the error's name and message. */

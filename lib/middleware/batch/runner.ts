@@ -42,7 +42,7 @@ export async function runBatch<R, C extends LambdaContext>(
   const { plan, concurrency, minRemainingMs } = batch.settings
   const { clock } = plan.store.runtime
   const limit = TimeLimit.ofInvocation(context, readClock(clock))
-  const mayStart = (): boolean => limit.leftMs(readClock(clock)) > minRemainingMs
+  const mayStart = (): boolean => limit.workLeftMs(readClock(clock)) > minRemainingMs
   // Before any handler runs, which may change its record.
   const identifiers = records.map((record) => identifierOf(batch.source, record))
   const tasks = records.map((record) => taskOf(batch, record, context))

@@ -96,6 +96,15 @@ describe.each(backends)('a batch from SQS on $name', (backend) => {
     expect(await s.record('ship', 'o3')).toBeUndefined()
   })
 
+  test('I31 no message is started whose signal would abort before minRemainingMs have passed', async () => {
+    const s = await open(backend)
+    const consumer = s.consumer(FINE, { minRemainingMs: 5000 })
+    expect(await s.world.run(consumer({ Records: [message('o1')] }, s.lambda(5300)))).toEqual({
+      batchItemFailures: [{ itemIdentifier: 'm-o1' }],
+    })
+    expect(s.ran).toEqual([])
+  })
+
   test('a message that was delivered before is read before anything is written', async () => {
     const s = await open(backend)
     const consumer = s.consumer(failing('bad'), { fingerprint: (record) => record.body })

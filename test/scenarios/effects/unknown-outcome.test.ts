@@ -92,7 +92,7 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     const told: string[] = []
     const handler = idempotentBatch(() => void told.push('started'), {
       ...options,
-      minRemainingMs: 29_000,
+      minRemainingMs: 28_500,
       onRecordFailure: ({ reason }) => void told.push(reason),
     })
     await s.world.run(handler({ Records: [{ messageId: 'm1' } as never] }, s.lambda(30_000)))
