@@ -4,6 +4,7 @@ import type { LeaseSignal } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
+import { isLambda } from '../runtime.ts'
 import { noteLateResult } from '../stores/late-results.ts'
 import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
@@ -226,6 +227,7 @@ export class Attempt {
     if (transferMs > plan.leaseMs) await lease.renew(transferMs).catch(() => undefined) // the completion finds out
     lease.pause()
     const command = { type: 'once.complete', key, owner, result: { ...result, traceparent }, retainMs: plan.retainMs } as const
+    const isOnLambda = limit.isSet || isLambda()
     let isLate = false
     const delivery = new Delivery(this.claim, timing, (options) =>
       plan.store.execute(command, { ...options, onUpload: lease.onUpload }).catch(async (error) => {
@@ -239,7 +241,7 @@ export class Attempt {
     )
     try {
       // Lambda freezes the process after the answer, and nothing is sent on. Nor is a large result, if its note gets through.
-      const { outcome } = await delivery.whileAwaited(!limit.isSet && bytes < LARGE_BYTES)
+      const { outcome } = await delivery.whileAwaited(!isOnLambda && bytes < LARGE_BYTES)
       this.#reportCompletion(outcome, timing, code)
       return outcome
     } catch (error) {
@@ -256,7 +258,7 @@ export class Attempt {
       const completed = delivery.whileOurs().then((late) => this.#reportCompletion(late.outcome, timing, code))
       completed.catch(() => undefined) // it has been reported as failed
       // An invocation that waited for it would time out, and that causes the very duplicate.
-      if (!limit.isSet) noteLateResult(plan.store, completed)
+      if (!isOnLambda) noteLateResult(plan.store, completed)
       return 'failed'
     } finally {
       lease.finish('finished')

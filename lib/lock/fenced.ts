@@ -71,8 +71,12 @@ function attributeOf({ attribute = 'fence' }: FencedOptions): string {
 }
 
 function withFence(item: Values, attribute: string, fence: Fence): Values {
-  if (Object.hasOwn(item, attribute) && item[attribute] !== undefined) {
-    throw configInvalid('attribute', `is "${attribute}", which the item has already: name an attribute that only fences are in.`)
+  // Who reads after a claim finds this fence in the item.
+  if (Object.hasOwn(item, attribute) && item[attribute] !== undefined && item[attribute] !== fence) {
+    throw configInvalid(
+      'attribute',
+      `is "${attribute}", which the item has already. If that is a fence that you have read, leave it out. Otherwise name an attribute that only fences are in, in all writes.`,
+    )
   }
   return { ...item, [attribute]: fence }
 }

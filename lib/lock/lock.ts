@@ -312,7 +312,7 @@ export interface ReleasedAll {
  *
  * @example
  * // `drain` waits for your handlers. `server.close` does not, if their clients have hung up.
- * process.once('SIGTERM', () => drain().then(() => releaseAll(store)).then(() => process.exit()))
+ * process.on('SIGTERM', () => drain().then(() => releaseAll(store)).then(() => process.exit()))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
   const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.release()))

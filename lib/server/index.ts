@@ -27,7 +27,7 @@ export interface EmbeddedNode extends AsyncDisposable {
  *
  * @example
  * const node = await startRaftNode({ data: './alonce-data' })
- * process.once('SIGTERM', async () => {
+ * process.on('SIGTERM', async () => {
  *   await drain() // your own: takes no more work, and waits for what is running
  *   await releaseAll(node.store)
  *   await node.stop()

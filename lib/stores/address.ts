@@ -94,7 +94,7 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
     )
     if (members.length > 0 && databases.length === members.length)
       return { kind: 'quorum', name: `quorum of ${databases.map(({ name }) => name).join(', ')}`, members: databases, keepMs }
-    throw invalid('must have databases in its quorum, and spaces between them: "quorum: postgres://… redis://… sqlite:…".')
+    throw invalid('must have databases in its quorum, and spaces between them: "quorum: postgres://… postgres://… redis://…".')
   },
 }
 

@@ -63,7 +63,7 @@ export function sqliteStore({ path, database, ...options }: SqliteStoreOptions):
   return Object.assign(rowStore(rows, options), { close: () => rows.close() })
 }
 
-/** The rows alone, for a quorum. @throws AlonceError `CONFIG_INVALID`, also when the file can't be opened */
+/** The rows alone, for a quorum whose processes all share this one file. @throws AlonceError `CONFIG_INVALID`, also when the file can't be opened */
 export function sqliteRows(options: SqliteOptions): SqliteRows {
   refuseUnknown(options, 'sqliteRows', ['path', 'database'])
   return new FileRows(opened(options))

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { AlonceError, releaseAll, type Store, withIdempotency } from '../../lib/index.ts'
 import { idempotentBatch } from '../../lib/middleware/batch/handlers.ts'
 import { sleep } from '../../lib/runtime.ts'
@@ -186,10 +186,12 @@ test('I11 results that a store refuses, as under throttling, do not wait for eac
   expect(tried.size).toBe(50)
 })
 
-test('I11 on Lambda, releaseAll does not wait for a late result until the invocation times out', async () => {
+test.each(['context', 'runtime'])('I11 on Lambda, known by its %s, releaseAll waits for no late result', async (sign) => {
   const { world, store } = stage(awayFor(60_000))
   const endMs = world.now + 15_000
-  const context = { getRemainingTimeInMillis: () => endMs - world.now }
+  const context = sign === 'context' ? { getRemainingTimeInMillis: () => endMs - world.now } : undefined
+  if (!context) vi.stubGlobal('awslambda', { streamifyResponse: () => undefined })
+  onTestFinished(() => void vi.unstubAllGlobals())
   await world.run(withIdempotency({ store, operation: 'pay', key: 1, context, onEvent: () => undefined }, () => 'receipt'))
   const answeredAtMs = world.now
   await world.run(releaseAll(store))

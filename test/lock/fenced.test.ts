@@ -52,6 +52,11 @@ describe('a fenced write', () => {
     expect(ExpressionAttributeValues).toEqual({ ':alonceFence': 'x', ':alonceFence2': 7, ':alonceFenceIsNotForDeletes': 7 })
   })
 
+  test('a Put takes an item that was read after this fence’s claim, and no item with another fence', () => {
+    expect(fenced({ TableName, Item: { id: 'a1', fence } }, fence)).toMatchObject({ ConditionExpression: CONDITION })
+    expect(() => fenced({ TableName, Item: { id: 'a1', fence: 8 } }, fence)).toThrow('leave it out')
+  })
+
   test('the caller’s own object is left as it is', () => {
     const write = Object.freeze({ TableName, Item: Object.freeze({ id: 'a1' }) })
     fenced(write, fence)

@@ -87,7 +87,7 @@ export function httpSettings<Q>(options: HttpIdempotencyOptions<Q>): HttpSetting
     header: tokens('header', [header ?? 'Idempotency-Key'])[0] as string,
     methods: methodsOf(methods),
     stores: judge(storeWhen),
-    omitted: new Set(['set-cookie', ...tokens('omitHeaders', omitHeaders ?? CREDENTIALS).map((name) => name.toLowerCase())]),
+    omitted: new Set([...NEVER_STORED, ...tokens('omitHeaders', omitHeaders ?? CREDENTIALS).map((name) => name.toLowerCase())]),
     statuses: { ...STATUSES, ...checkedStatuses(statuses) },
     documentationUrl: checkedUrl(documentationUrl),
   }
@@ -128,6 +128,9 @@ function checkedStatuses(given: Partial<ProblemStatuses> | undefined): Partial<P
   }
   return given ?? {}
 }
+
+/** Cookies are one caller's, the others one connection's: a replay with `Transfer-Encoding` and a length can't be read. */
+const NEVER_STORED = ['set-cookie', 'transfer-encoding', 'connection', 'keep-alive']
 
 /** An answer that depends on the caller's permissions or on the moment may be another one next time. */
 const PASSING: ReadonlySet<number> = new Set([401, 403, 407, 408, 409, 423, 425, 429])

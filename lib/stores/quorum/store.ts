@@ -37,10 +37,11 @@ export interface QuorumStoreOptions extends QuorumOptions {
 }
 
 /**
- * A store on several databases, which goes on while a majority of them answers.
+ * A store on several databases, which goes on while a majority of them answers. All processes must reach the very same ones: with a
+ * file or a `localhost` that each has of its own, two majorities need not meet, and both run.
  *
  * @example
- * const store = quorumStore([postgresRows({ client }), redisRows({ client: redis }), sqliteRows({ path: 'alonce.db' })])
+ * const store = quorumStore([postgresRows({ client: berlin }), postgresRows({ client: paris }), redisRows({ client: rome })])
  *
  * @throws AlonceError `CONFIG_INVALID`
  */

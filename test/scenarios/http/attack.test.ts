@@ -112,10 +112,13 @@ describe.skipIf(dynamodbMissing)(`transact() behind HTTP, on DynamoDB Local (${d
     const request = () => new Request('https://api.example.com/', { method: 'POST', headers: { 'idempotency-key': 'k1' } })
     const refused = outcome(serve(() => ({ id: 1 }))(request()))
     expect(await s.world.run(refused)).toMatchObject({ error: { code: 'CONFIG_INVALID', option: 'transact' } })
-    const pay = serve(() => Response.json({ id: 1 }, { status: 201, headers: { 'set-cookie': 'a=b' } }))
+    const pay = serve(() =>
+      Response.json({ id: 1 }, { status: 201, headers: { 'set-cookie': 'a=b', 'transfer-encoding': 'chunked' } }),
+    )
     const [first, again] = [await s.world.run(pay(request())), await s.world.run(pay(request()))]
     expect([first.status, await first.json(), first.headers.get('set-cookie')]).toEqual([201, { id: 1 }, 'a=b'])
     expect([again.status, await again.json(), again.headers.get('set-cookie')]).toEqual([201, { id: 1 }, null])
+    expect(again.headers.get('transfer-encoding')).toBeNull()
     expect([first, again].map((response) => response.headers.get('idempotency-replayed'))).toEqual([null, 'true'])
     expect(await s.shared.counters?.read('payments')).toBe(1)
   })
