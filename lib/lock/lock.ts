@@ -60,7 +60,7 @@ export interface Lock extends AsyncDisposable, Disposable {
   guard(): GuardItem
   /**
    * The same in a transaction that you have opened in the store's own PostgreSQL; `within` is its client. Call it first. Nobody takes
-   * the lock over until the transaction has ended, and no renewal gets through either: keep it well below two thirds of the lease.
+   * the lock over until the transaction has ended, and no renewal gets through either: keep it below a tenth of the lease.
    *
    * @throws LeaseEndedError when another has taken the lock over: the transaction can't be committed then. AlonceError `CONFIG_INVALID`;
    * and what the client throws, as it is
