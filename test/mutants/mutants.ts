@@ -674,8 +674,8 @@ const bugs = {
   'middleware/http/options.ts': [
     {
       name: 'Set-Cookie is replayed',
-      find: "new Set(['set-cookie', ...tokens(",
-      replace: 'new Set([...tokens(',
+      find: "['set-cookie', 'transfer-encoding'",
+      replace: "['transfer-encoding'",
     },
     {
       name: 'a response of 5xx is stored',
