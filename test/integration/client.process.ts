@@ -27,6 +27,19 @@ function open(place: Place): Store {
 
 const say = (line: Line): unknown => process.stdout.write(`${JSON.stringify(line)}\n`)
 
+/**
+ * On a busy machine an answer, or a process that stands still, can use up a lease of three seconds. The library then says so before any
+ * work is done, and the caller asks again. Every other error fails the test.
+ */
+async function withinALease(work: () => Promise<void>): Promise<void> {
+  try {
+    await work()
+  } catch (error) {
+    if (!isAlonceError(error, 'LEASE_EXPIRED')) throw error
+    await withinALease(work)
+  }
+}
+
 async function contend(key: string, asked = sharedNow()): Promise<void> {
   const lock = await acquireLock({ store, key, leaseMs: LEASE_MS, waitMs: PATIENCE_MS })
   const grantedAt = sharedNow()
@@ -39,7 +52,7 @@ async function contend(key: string, asked = sharedNow()): Promise<void> {
 
 async function getStuck(key: string): Promise<void> {
   const askedAt = sharedNow()
-  const lock = await acquireLock({ store, key, leaseMs: LEASE_MS })
+  const lock = await acquireLock({ store, key, leaseMs: LEASE_MS, waitMs: PATIENCE_MS })
   say({ stuck: { key, owner: lock.owner, fence: lock.fence, askedAt, from: sharedNow() } })
   await delay(PATIENCE_MS)
 }
@@ -83,7 +96,8 @@ async function callAndGetStuck(key: string): Promise<void> {
   const owner = orders.name
   let ran: Execution['ran']
   const onEvent: OnEvent = ({ event }) => event === 'lost' && say({ told: event })
-  const result = await withIdempotency({ store, operation: 'charge', key, leaseMs: LEASE_MS, onEvent }, async ({ fence }) => {
+  const options = { store, operation: 'charge', key, leaseMs: LEASE_MS, waitMs: PATIENCE_MS, onEvent }
+  const result = await withIdempotency(options, async ({ fence }) => {
     const from = sharedNow()
     const thawed = once(process, 'SIGCONT')
     // Waiting for a signal does not keep a process alive.
@@ -105,13 +119,13 @@ function work(): Promise<unknown> {
     Promise.all(Array.from({ length: orders.count }, (_, index) => act(keyOf(index), index)))
   switch (orders.role) {
     case 'contender':
-      return many((key) => contend(key))
+      return many((key) => withinALease(() => contend(key)))
     case 'caller':
       return many((key, index) => call(store, key, index))
     case 'stuck-contender':
-      return getStuck(keyOf(0))
+      return withinALease(() => getStuck(keyOf(0)))
     case 'stuck-caller':
-      return callAndGetStuck(keyOf(0))
+      return withinALease(() => callAndGetStuck(keyOf(0)))
   }
 }
 

@@ -36,13 +36,12 @@ export class Client {
   }
 
   get ready(): Promise<void> {
-    return this.#ready.promise
+    return this.#unlessEnded(this.#ready.promise)
   }
 
   /** Resolves when it says that it runs and will not end by itself; rejects if it ends before. */
   get stuck(): Promise<Stuck> {
-    const failed = this.#ended.then(() => Promise.reject(new Error(`It has ended instead: ${this.unexpected.join('; ')}`)))
-    return Promise.race([this.#stuck.promise, failed])
+    return this.#unlessEnded(this.#stuck.promise)
   }
 
   go(): void {
@@ -58,6 +57,11 @@ export class Client {
   async ended(): Promise<this> {
     await this.#ended
     return this
+  }
+
+  #unlessEnded<T>(said: Promise<T>): Promise<T> {
+    const failed = this.#ended.then(() => Promise.reject(new Error(`It has ended instead: ${this.unexpected.join('; ')}`)))
+    return Promise.race([said, failed])
   }
 
   #hear(text: string): void {
