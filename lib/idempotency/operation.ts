@@ -18,7 +18,8 @@ export interface Operation {
   readonly attempt: number
   /**
    * Aborts when the claim is lost or about to end, and when the attempt has ended: its reason says which. Stop by throwing:
-   * a function or a step that returns counts as done. It does not abort after a stream or a `Response` was returned.
+   * a function or a step that returns counts as done. It does not abort after a stream or a `Response` was returned, nor ever in
+   * an unprotected run.
    */
   readonly signal: LeaseSignal
   /** False when it runs without a record (`run-unprotected`). */

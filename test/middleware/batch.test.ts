@@ -176,6 +176,17 @@ describe('streams', () => {
     expect(ran.sort()).toEqual(['102', '103', '104'])
   })
 
+  test('the stream does not pass a failed record, in whatever order a wrapper has put them', async () => {
+    const handler = idempotentDynamoDBBatch(() => Promise.reject(new Error('no stock')), {
+      ...once(),
+      key: (record) => record.eventID,
+    })
+    // As texts the longest is the lowest, and as doubles the other two are equal.
+    const [lowest, next, longest] = ['900000000000000000001', '900000000000000000002', '1000000000000000000000']
+    const Records = [change(longest, 'x'), change(next, 'y'), change(lowest, 'z')]
+    expect(identifiers(await handler({ Records }, context))).toEqual([lowest])
+  })
+
   test('DynamoDB: records of one item run in order, others do not wait for them', async () => {
     const ran: string[] = []
     const handler = idempotentDynamoDBBatch(

@@ -629,8 +629,8 @@ const bugs = {
     },
     {
       name: 'a stream continues after its first failure',
-      find: 'const [first] = await runBatch(batch, event, context)',
-      replace: 'const first = (await runBatch(batch, event, context)).at(-1)',
+      find: 'const [lowest] = failed.sort(byNumber)',
+      replace: 'const lowest = failed.sort(byNumber).at(-1)',
     },
   ],
   'middleware/decorators.ts': [

@@ -121,11 +121,15 @@ function streamHandler<R, C extends LambdaContext>(
   checkHandler(recordHandler)
   const batch = { source, settings: batchSettings(options), handler: recordHandler }
   return async (event, context) => {
-    // A shard's records come in the order of their numbers, so the first is the lowest. The checkpoint can't pass it.
-    const [first] = await runBatch(batch, event, context)
-    return { batchItemFailures: first ? [{ itemIdentifier: first.itemIdentifier }] : [] }
+    const failed = (await runBatch(batch, event, context)).map(({ itemIdentifier }) => itemIdentifier)
+    // The checkpoint can't pass the lowest. It need not be the first: a wrapper may have sorted the records.
+    const [lowest] = failed.sort(byNumber)
+    return { batchItemFailures: lowest === undefined ? [] : [{ itemIdentifier: lowest }] }
   }
 }
+
+/** Sequence numbers are digits, more than a `number` holds. The empty one, for the whole batch, comes first. */
+const byNumber = (a: string, b: string): number => (a.padStart(b.length, '0') < b.padStart(a.length, '0') ? -1 : 1)
 
 const kinesis: Source<KinesisRecord> = {
   identifier: (record) => record.kinesis?.sequenceNumber,
