@@ -1,0 +1,115 @@
+import { Cluster, Redis } from 'ioredis'
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import { withIdempotency } from '../../lib/index.ts'
+import { notInstalled, withIoredis, withNodeRedis } from '../../lib/stores/clients.ts'
+import { redisStore } from '../../lib/stores/redis.ts'
+import type { Store } from '../../lib/stores/store.ts'
+import { openStore } from '../../lib/stores/url.ts'
+import { freePort } from '../../scripts/dynamodb-local.ts'
+import { type Server, startRedis } from '../../scripts/servers.ts'
+import { PATIENT } from '../support/patience.ts'
+import { serverMissing } from '../support/servers.ts'
+
+const missing = serverMissing('redis')
+if (missing) test.skip(`Redis Cluster (${missing})`, () => undefined)
+
+interface Primary {
+  readonly server: Server
+  readonly admin: Redis
+  readonly id: string
+  readonly port: string
+  readonly busPort: string
+}
+
+let first: Primary
+let second: Primary
+
+async function startPrimary(slots: readonly [from: number, to: number]): Promise<Primary> {
+  const busPort = String(await freePort())
+  // A primary that is slow on a busy machine has not failed.
+  const server = await startRedis(['--cluster-enabled', 'yes', '--cluster-port', busPort, '--cluster-node-timeout', '600000'])
+  const admin = new Redis(server.url)
+  await admin.call('CLUSTER', 'ADDSLOTSRANGE', ...slots)
+  return { server, admin, id: await admin.cluster('MYID'), port: new URL(server.url).port, busPort }
+}
+
+beforeAll(async () => {
+  if (missing) return
+  first = await startPrimary([0, 8191])
+  second = await startPrimary([8192, 16_383])
+  await first.admin.call('CLUSTER', 'MEET', '127.0.0.1', second.port, second.busPort)
+})
+afterAll(async () => {
+  for (const primary of [first, second]) {
+    primary?.admin.disconnect()
+    await primary?.server.stop()
+  }
+})
+
+async function clusterStore(prefix: string): Promise<Store> {
+  for (const { admin } of [first, second]) await expect.poll(() => admin.cluster('INFO')).toContain('cluster_state:ok')
+  const client = new Cluster([first.server.url], { slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+  onTestFinished(() => client.disconnect())
+  return redisStore({ client, prefix, ...PATIENT })
+}
+
+const ORDERS = Array.from({ length: 20 }, (_, index) => `order-${index}`)
+
+const pay = (store: Store, key: string, charged: string[]): Promise<string> =>
+  withIdempotency(
+    { store, operation: 'charge', key, waitMs: PATIENT.totalTimeoutMs },
+    () => `${key}: charge ${charged.push(key)}`,
+  )
+
+test.skipIf(missing)('the Cluster of ioredis spreads records over its primaries, and duplicates run once', async () => {
+  const stores = [await clusterStore('spread:'), await clusterStore('spread:')]
+  const charged: string[] = []
+  const [one, other] = await Promise.all(stores.map((store) => Promise.all(ORDERS.map((key) => pay(store, key, charged)))))
+  expect(charged.toSorted()).toEqual(ORDERS.toSorted())
+  expect(one).toEqual(other)
+  for (const { admin } of [first, second]) expect(await admin.keys('spread:*')).not.toEqual([])
+})
+
+test.skipIf(missing)('a record counts while its slot moves to another primary, and afterwards', async () => {
+  const store = await clusterStore('moving:')
+  const charged: string[] = []
+  const payAll = (): Promise<string[]> => Promise.all(ORDERS.map((key) => pay(store, key, charged)))
+  const receipts = await payAll()
+  const [key = ''] = await first.admin.keys('moving:*')
+  const slot = await first.admin.cluster('KEYSLOT', key)
+  await second.admin.cluster('SETSLOT', slot, 'IMPORTING', first.id)
+  await first.admin.cluster('SETSLOT', slot, 'MIGRATING', second.id)
+  const keys = await first.admin.cluster('GETKEYSINSLOT', slot, 100)
+  await first.admin.call('MIGRATE', '127.0.0.1', second.port, '', 0, PATIENT.requestTimeoutMs, 'KEYS', ...keys)
+  expect(await payAll()).toEqual(receipts)
+  for (const { admin } of [second, first]) await admin.cluster('SETSLOT', slot, 'NODE', second.id)
+  expect(await payAll()).toEqual(receipts)
+  expect(charged).toHaveLength(ORDERS.length)
+  expect(await second.admin.keys('moving:*')).toContain(key)
+})
+
+test.skipIf(missing)('openStore knows one server: what belongs to another primary is refused, and does not run', async () => {
+  const charged: string[] = []
+  const cluster = await clusterStore('alone:')
+  for (const key of ORDERS) await pay(cluster, key, charged)
+  await using store = await openStore(`${first.server.url}?prefix=alone:`, PATIENT)
+  const refusals: unknown[] = []
+  for (const key of ORDERS) await pay(store, key, charged).catch((error) => refusals.push(error.code))
+  expect(refusals).toEqual((await second.admin.keys('alone:*')).map(() => 'STORE_NOT_FOUND'))
+  expect(charged).toEqual(ORDERS)
+})
+
+// Behind one name, as of a hosted cluster with one shard, only a new connection leads to the successor of a primary.
+test.skipIf(missing).each([
+  ['ioredis', withIoredis],
+  ['redis', withNodeRedis],
+])('the %s of openStore leaves a server that says MOVED', async (name, connected) => {
+  await clusterStore('moved:')
+  const { client, close } = (await connected(first.server.url, PATIENT.requestTimeoutMs)) ?? notInstalled(name, name)
+  onTestFinished(close)
+  const connection = (): Promise<unknown> => client.sendCommand(['CLIENT', 'ID']).catch(() => undefined)
+  const before = await connection()
+  expect(await connection()).toBe(before)
+  await expect(client.sendCommand(['GET', 'foo'])).rejects.toThrow(`MOVED 12182 127.0.0.1:${second.port}`)
+  await expect.poll(connection).toBeGreaterThan(Number(before))
+})
