@@ -31,14 +31,15 @@ interface Connection extends QueryClient {
   isInTransaction?(): boolean
 }
 
+interface Borrowed extends Connection {
+  release(error?: unknown): void
+  on(event: 'error', listener: () => void): unknown
+  removeListener(event: 'error', listener: () => void): unknown
+}
+
 interface Pool {
-  connect(): Promise<
-    Connection & {
-      release(error?: unknown): void
-      on(event: 'error', listener: () => void): unknown
-      removeListener(event: 'error', listener: () => void): unknown
-    }
-  >
+  connect(): Promise<Borrowed>
+  connect(callback: (error: unknown, connection: Borrowed) => void): void
 }
 
 const isPool = (client: object): client is Pool => 'totalCount' in client && 'connect' in client
@@ -49,12 +50,14 @@ function originalConnect(pool: object): unknown {
   return prototype && (Object.hasOwn(prototype, 'totalCount') ? prototype.connect : originalConnect(prototype))
 }
 
+const isPlain = (pool: Pool): boolean => pool.connect === originalConnect(pool)
+
 /**
  * Plain pools only. A wrapper may choose its database by who calls it (`AsyncLocalStorage`), and on a single connection the caller may have begun
  * a transaction by the time that the batch is sent.
  */
 export const takesBatches = (client: PostgresClient): boolean =>
-  (isPool(client) && client.connect === originalConnect(client)) ||
+  (isPool(client) && isPlain(client)) ||
   ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
 
 /**
@@ -95,11 +98,9 @@ export const isFromReplica = (answer: Answer | undefined): boolean => answer?.['
 
 /** As `pool.query` does it, which does not say who has answered. After an error the pool closes the connection. */
 async function askPool(pool: Pool, text: string, values: Value[]): Promise<readonly Answer[]> {
-  const connection = await pool.connect()
+  const connection = await borrow(pool)
   let failure: unknown
   try {
-    // A connection that breaks tells it twice: to the request, and to listeners, without which the process ends.
-    connection.on('error', ignore)
     const answers = await askAlone(connection, text, values)
     if (isFromReplica(answers[0])) failure = true
     return answers
@@ -110,6 +111,21 @@ async function askPool(pool: Pool, text: string, values: Value[]): Promise<reado
     connection.removeListener('error', ignore)
     connection.release(failure)
   }
+}
+
+/**
+ * A connection that breaks tells it twice: to the request, and to listeners, without which the process ends. It may break in the very
+ * chunk that makes it ready, so only a callback is early enough. A `connect` of the user's may know none.
+ */
+function borrow(pool: Pool): Promise<Borrowed> {
+  const heard = (connection: Borrowed): Borrowed => {
+    connection.on('error', ignore)
+    return connection
+  }
+  if (!isPlain(pool)) return Promise.resolve(pool.connect()).then(heard)
+  return new Promise((resolve, reject) =>
+    pool.connect((error, connection) => (error ? reject(error) : resolve(heard(connection)))),
+  )
 }
 
 const ignore = (): void => undefined
