@@ -5,6 +5,7 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import type pg from 'pg'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { acquireLock, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
@@ -163,6 +164,18 @@ async function silentNetwork(to: URL) {
     },
   }
 }
+
+test.skipIf(missing)('I11 after a time-out, pg does not try the other connections that have been silent as long', async () => {
+  const network = await silentNetwork(new URL(serverUrl('postgres')))
+  const { client, close } = (await withPg(network.url, 3000)) ?? notInstalled('PostgreSQL', 'pg')
+  const pool = client as pg.Pool
+  for (const connection of await Promise.all([1, 2, 3].map(() => pool.connect()))) connection.release()
+  expect(network.silence()).toBe(3)
+  await expect(askOf(client)('SELECT 1', [])).rejects.toThrow('timeout')
+  await expect.poll(() => pool.totalCount).toBe(0)
+  await close()
+  network.close()
+})
 
 test('a closed store is closed, and another one of the same URL knows what the first has stored', async () => {
   const url = sqlite('shared')

@@ -123,9 +123,9 @@ function borrow(pool: Pool): Promise<Borrowed> {
     return connection
   }
   if (!isPlain(pool)) return Promise.resolve(pool.connect()).then(heard)
-  return new Promise((resolve, reject) =>
-    pool.connect((error, connection) => (error ? reject(error) : resolve(heard(connection)))),
-  )
+  return new Promise((resolve, reject) => {
+    void pool.connect((error, connection) => (error ? reject(error) : resolve(heard(connection))))
+  })
 }
 
 const ignore = (): void => undefined
