@@ -102,9 +102,14 @@ export function refuseGenerator(value: unknown): void {
   if (isGeneratorObject(value) || readable(() => isLazy(Object(value)))) throw hasRunBut(RUNS_LATE)
 }
 
-/** An `Observable` that is under way counts too: it tells only a subscriber of its failure. */
+/**
+ * Compilers make a plain object of an async generator. An `Observable` that is under way counts too: it tells only a subscriber of its
+ * failure.
+ */
 const isLazy = (value: { readonly [Symbol.toStringTag]?: string; readonly subscribe?: unknown }): boolean =>
-  value[Symbol.toStringTag] === 'Iterator Helper' || ('pipe' in value && typeof value.subscribe === 'function')
+  value[Symbol.toStringTag] === 'Iterator Helper' ||
+  ('next' in value && Symbol.asyncIterator in value) ||
+  ('pipe' in value && typeof value.subscribe === 'function')
 
 /** Where the result is dropped, nobody would hear that a stream was never read to its end. A response's body does not matter. */
 export function refuseStream(value: unknown): void {

@@ -30,10 +30,15 @@ const ACCIDENT = /^(?:undefined|null|NaN|\[object \w+\])$/
 /** The same for a key that comes by HTTP, from Python and Go too. */
 export const isAccident = (key: string): boolean => ACCIDENT.test(key) || key === 'None' || key === '<nil>'
 
-const canonicalParts = (key: KeyPart): string =>
-  canonicalKey(
+function canonicalParts(key: KeyPart): string {
+  const text = canonicalKey(
     (Array.isArray(key) ? key : [key]).map((part) => (typeof part === 'string' && ACCIDENT.test(part) ? undefined : part)),
   )
+  // What decoders put in place of any bytes that are no UTF-8: many ids would be one.
+  if (text.includes('\uFFFD'))
+    throw new AlonceError('KEY_INVALID', "A key may not contain U+FFFD: take toString('hex') of bytes.")
+  return text
+}
 
 function canonicalScope(scope: KeyPart): string {
   try {

@@ -127,6 +127,8 @@ export function isStillRead(value: unknown): boolean {
 export interface Run {
   /** How many are still at work, of its function and its steps. */
   busy: number
+  /** Its function has returned something that is still read, and nobody tells for how long. */
+  isRead?: true
   outer: Run | undefined
   readonly lock?: Signalling | undefined
   readonly steps?: LockSteps | undefined
@@ -170,7 +172,7 @@ const MAX_ENDED_RUNS = 16
 export function trimmed<R extends Run>(from: R | undefined): R | undefined {
   let ended = 0
   for (let at: Run | undefined = from; at; at = at.outer) {
-    while (at.outer && isOver(at.outer) && ended++ >= MAX_ENDED_RUNS) at.outer = at.outer.outer
+    while (at.outer && (isOver(at.outer) || at.outer.isRead) && ended++ >= MAX_ENDED_RUNS) at.outer = at.outer.outer
   }
   return from
 }
@@ -183,7 +185,8 @@ export const isOver = (run: Run): boolean => run.busy === 0
 /** The run lasts at least as long as this work. */
 export function keepOpen<R>(run: Run, work: () => Promise<R>): Promise<R> {
   const end = (value?: unknown): void => {
-    if (!isStillRead(value)) run.busy--
+    if (isStillRead(value)) run.isRead = true
+    else run.busy--
   }
   run.busy++
   const result = work()

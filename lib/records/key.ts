@@ -92,7 +92,7 @@ function encodeObject(part: { readonly [name: string]: KeyPart }, depth: number)
   if (prototype !== null && !isObjectPrototype(prototype)) {
     throw new AlonceError(
       'KEY_INVALID',
-      'A key may hold plain objects only: turn dates and class instances into strings or numbers.',
+      "A key may hold plain objects only: take an instance’s id, toISOString() of a date, toString('hex') of bytes.",
     )
   }
   const names = Object.keys(part).sort()

@@ -20,6 +20,14 @@ describe('the record’s key', () => {
     expect(() => onceKey('charge', { key })).toThrow(expect.objectContaining({ code: 'KEY_MISSING' }))
   })
 
+  test('I20 bytes that were read as text are refused: other bytes give the same text', () => {
+    const [one, other] = [Buffer.from([0, 128]), Buffer.from([0, 129])]
+    expect(one.toString()).toBe(other.toString())
+    for (const parts of [{ key: one.toString() }, { key: { id: [one.toString()] } }, { key: 'k', scope: one.toString() }])
+      expect(() => onceKey('charge', parts)).toThrow(expect.objectContaining({ code: 'KEY_INVALID' }))
+    expect(() => onceKey('charge', { key: one as never })).toThrow("toString('hex')")
+  })
+
   test('may be a plain object of another realm, as under Jest', () => {
     expect(onceKey('charge', { key: runInNewContext('({ id: 1 })') })).toBe(onceKey('charge', { key: { id: 1 } }))
   })

@@ -13,6 +13,7 @@ import { idempotentBatch } from 'alonce/batch'
 import { Idempotent } from 'alonce/decorators'
 import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { idempotent } from 'alonce/middy'
+import { transformSync } from 'esbuild'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { storedValue } from '../../../lib/idempotency/result-encoding.ts'
 import { DAY_MS } from '../../../lib/records/time.ts'
@@ -666,7 +667,12 @@ test('a codec without an id is refused: nothing that it writes could be read', (
   expect(() => makeIdempotent((_: Payment) => 1, { ...own(), codec })).toThrow(configInvalid('codec'))
 })
 
-test.each(['locks', 'operations'])('a job that plans its next turn keeps few of the earlier %s', async (kind) => {
+test.each([
+  ['locks', 'nothing'],
+  ['operations', 'nothing'],
+  ['locks', 'a stream'],
+  ['operations', 'a stream'],
+])('a job that plans its next turn keeps few of the earlier %s, if it returns %s', async (kind, result) => {
   const [store, handles] = [memoryStore(), [] as WeakRef<object>[]]
   const { promise: kept, resolve } = Promise.withResolvers<number>()
   const count = () => {
@@ -677,6 +683,7 @@ test.each(['locks', 'operations'])('a job that plans its next turn keeps few of 
     const job = (handle: object) => {
       handles.push(new WeakRef(handle))
       setTimeout(key < 100 ? turn : count, 1, key + 1)
+      return result === 'a stream' ? new ReadableStream() : undefined
     }
     await (kind === 'locks' ? withLock({ store, key }, job) : withIdempotency({ store, operation: 'poll', key }, job))
   }
@@ -686,6 +693,13 @@ test.each(['locks', 'operations'])('a job that plans its next turn keeps few of 
 
 test('L36 a map over an iterator is as lazy as a generator, and is refused', async () => {
   const payAll = () => Object(new Set(['ann']).values()).map(async (name: string) => name)
+  await expect(withLock({ store: memoryStore(), key: 'k' }, payAll)).rejects.toEqual(configInvalid('fn'))
+  await expect(withIdempotency({ ...own(), key: 'p1' }, payAll)).rejects.toEqual(configInvalid('fn'))
+})
+
+test('L36 an async generator that a compiler has rewritten for an older target is refused too', async () => {
+  const { code } = transformSync('async function* payAll() { yield 1 }', { target: 'es2017' })
+  const payAll = new Function(`${code}; return payAll`)()
   await expect(withLock({ store: memoryStore(), key: 'k' }, payAll)).rejects.toEqual(configInvalid('fn'))
   await expect(withIdempotency({ ...own(), key: 'p1' }, payAll)).rejects.toEqual(configInvalid('fn'))
 })
