@@ -84,6 +84,8 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
       max_pipeline: 1,
       unref_sockets: true,
       connect_timeout: seconds,
+      // By default it waits up to 20 seconds before it connects again, and leases end meanwhile.
+      backoff: () => 0.5,
       // Asks the server for its types before the first request: ours are all text.
       fetch_types: false,
       connection: { application_name: 'alonce' },

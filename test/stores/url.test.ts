@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type pg from 'pg'
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { acquireLock, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { notInstalled, withIoredis, withNodeRedis, withPg, withPostgres } from '../../lib/stores/clients.ts'
@@ -15,6 +15,7 @@ import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
 import { redisRows } from '../../lib/stores/redis.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { openStore } from '../../lib/stores/url.ts'
+import { freePort } from '../../scripts/dynamodb-local.ts'
 import { type Server, startPostgres, startRedis } from '../../scripts/servers.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
 
@@ -175,6 +176,29 @@ test.skipIf(missing)('I11 after a time-out, pg does not try the other connection
   await expect.poll(() => pool.totalCount).toBe(0)
   await close()
   network.close()
+})
+
+test('I11 postgres connects again within a second, however often it has failed', async () => {
+  const port = await freePort()
+  const { client, close } = (await withPostgres(`postgres://127.0.0.1:${port}`, 60_000)) ?? notInstalled('PostgreSQL', 'postgres')
+  vi.useFakeTimers({ toFake: ['performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const failure = (): Promise<unknown> => askOf(client)('SELECT 1', []).catch((error) => error.code)
+  for (let turn = 0; turn < 10; turn++) {
+    expect(await failure()).toBe('ECONNREFUSED')
+    vi.advanceTimersByTime(turn < 9 ? 20_000 : 1000)
+  }
+  const noSuchRole = 'E\0\0\0\x17SFATAL\0C28000\0Mno\0\0'
+  const back = createServer((socket) =>
+    socket
+      .on('error', () => undefined)
+      .resume()
+      .end(noSuchRole),
+  ).listen(port, '127.0.0.1')
+  await once(back, 'listening')
+  expect(await failure()).toBe('28000')
+  await close()
+  back.close()
 })
 
 test('a closed store is closed, and another one of the same URL knows what the first has stored', async () => {
