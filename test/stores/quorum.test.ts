@@ -113,6 +113,14 @@ describe('members that fail', () => {
     await expect(quorumRows([a, missing, denied]).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
   })
 
+  test('I11 one damaged member and one that is away are an outage, so a result is sent again', async () => {
+    vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const damaged = failing('sqlite', new AlonceError('STORE_SCHEMA', 'The file is not a database.'))
+    const away = failing('redis', new AlonceError('STORE_UNAVAILABLE', 'Connection refused.'))
+    const [a] = three() as [MemoryRows]
+    await expect(quorumRows([a, damaged, away]).load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
   test('a table that another store writes to is refused, not misread', async () => {
     vi.spyOn(process, 'emitWarning').mockReturnValue()
     const members = three()
