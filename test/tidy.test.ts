@@ -167,7 +167,7 @@ test('no test has a time-out of its own: test/support/patience.ts has the one fo
   )
   expect(tests.length).toBeGreaterThan(100)
   const textOf = (path: string): string => readFileSync(join(import.meta.dirname, path), 'utf8')
-  expect(tests.filter((path) => /\btimeout: \d|^ {0,2}\}, [\d_]+\)$/m.test(textOf(path)))).toEqual([])
+  expect(tests.filter((path) => /\btimeout: \d|^ {0,2}\}, [\d_]+\)$|^ *\},\n +[\d_]{5,},\n *\)$/m.test(textOf(path)))).toEqual([])
 })
 
 function forbiddenImports(path: string, imports: readonly string[]): string[] {

@@ -144,31 +144,23 @@ describe('O8 doctor says what is wrong with the way to DynamoDB, and stops', () 
     ['the connection is refused', keys, ['--endpoint', 'http://127.0.0.1:9'], /^127\.0\.0\.1:9 refused the connection/],
     ['the host is unknown', keys, ['--endpoint', 'http://nowhere.invalid'], /^The host nowhere\.invalid is not known.*--region/],
     ['there is no region', { ...keys, AWS_REGION: undefined }, [], /"--region" is missing/],
-  ])(
-    '%s',
-    async (_what, env, args, found) => {
-      const findings = await doctor(env, ...args)
-      expect(findings).toEqual([
-        expect.objectContaining({ check: 'node' }),
-        expect.objectContaining({ check: 'table.schema', severity: 'error', found: expect.stringMatching(found) }),
-      ])
-    },
-    60_000,
-  )
+  ])('%s', async (_what, env, args, found) => {
+    const findings = await doctor(env, ...args)
+    expect(findings).toEqual([
+      expect.objectContaining({ check: 'node' }),
+      expect.objectContaining({ check: 'table.schema', severity: 'error', found: expect.stringMatching(found) }),
+    ])
+  })
 
-  test.skipIf(dynamodbMissing)(
-    'credentials that AWS does not accept',
-    async () => {
-      const { endpoint, close } = await gateway({ denied: ['DescribeTable'], deniedAs: 'UnrecognizedClientException' })
-      const findings = await doctor(keys, '--endpoint', endpoint)
-      close()
-      expect(findings.at(-1)).toMatchObject({
-        severity: 'error',
-        found: expect.stringContaining('does not accept the credentials'),
-      })
-    },
-    60_000,
-  )
+  test.skipIf(dynamodbMissing)('credentials that AWS does not accept', async () => {
+    const { endpoint, close } = await gateway({ denied: ['DescribeTable'], deniedAs: 'UnrecognizedClientException' })
+    const findings = await doctor(keys, '--endpoint', endpoint)
+    close()
+    expect(findings.at(-1)).toMatchObject({
+      severity: 'error',
+      found: expect.stringContaining('does not accept the credentials'),
+    })
+  })
 })
 
 describe('findings about a table', () => {

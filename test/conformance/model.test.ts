@@ -43,7 +43,6 @@ describe.each(everyBackend)('$name does what the pure functions permit', (backen
         expect(seen.length).toBeGreaterThan(kind === 'once' ? 25 : 18)
         if (kind === 'more locks') expect(counts.get('lock.acquire queued')).toBeGreaterThan(0)
       },
-      600_000,
     )
   })
 })

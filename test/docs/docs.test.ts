@@ -69,14 +69,10 @@ describe('the documents', () => {
 
   // Without Java there is no DynamoDB Local for the examples that need one: the runner says so.
   const running = blocks.filter((block) => block.runs && (dynamodbMissing === undefined || !needsDynamoDB(block)))
-  test.each(running)(
-    'the example in $page at line $line runs',
-    async (block) => {
-      const { code, output } = await run(process.execPath, ['--conditions=@alonce/source', join(folder, program(block))], folder)
-      expect({ code, output }).toEqual({ code: 0, output: expect.any(String) })
-    },
-    60_000,
-  )
+  test.each(running)('the example in $page at line $line runs', async (block) => {
+    const { code, output } = await run(process.execPath, ['--conditions=@alonce/source', join(folder, program(block))], folder)
+    expect({ code, output }).toEqual({ code: 0, output: expect.any(String) })
+  })
 
   test('every link leads to a file that is packed, so that it works in node_modules too, and to a heading that is there', async () => {
     const { output } = await run('npm', ['pack', '--dry-run', '--json', '--ignore-scripts'])

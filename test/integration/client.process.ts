@@ -7,7 +7,7 @@ import { redisStore } from '../../lib/stores/redis.ts'
 import { sqliteStore } from '../../lib/stores/sqlite.ts'
 import type { Execution } from '../support/history.ts'
 import { PATIENCE_MS } from '../support/patience.ts'
-import { LEASE_MS, type Line, type Orders, type Place, sharedNow } from './journal.ts'
+import { isPatient, LEASE_MS, type Line, type Orders, type Place, sharedNow } from './journal.ts'
 
 /** One process of the integration tests: contends for a lock, or calls an operation, many times at once. */
 const orders = JSON.parse(process.argv[2] ?? '') as Orders
@@ -57,7 +57,7 @@ async function getStuck(key: string): Promise<void> {
   await delay(PATIENCE_MS)
 }
 
-/** One call in four is not patient. On a key that "fails first", the first attempt throws. */
+/** On a key that "fails first", the first attempt throws. */
 async function call(protectedBy: Store, key: string, index: number): Promise<void> {
   const owner = `${orders.name}-${index}`
   const askedAt = sharedNow()
@@ -66,7 +66,7 @@ async function call(protectedBy: Store, key: string, index: number): Promise<voi
   let result: string | undefined
   try {
     result = await withIdempotency(
-      { store: protectedBy, operation: 'charge', key, leaseMs: LEASE_MS, waitMs: index % 4 === 0 ? 0 : PATIENCE_MS },
+      { store: protectedBy, operation: 'charge', key, leaseMs: LEASE_MS, waitMs: isPatient(owner) ? PATIENCE_MS : 0 },
       async ({ fence, attempt }) => {
         const from = sharedNow()
         await delay(20)
@@ -84,8 +84,7 @@ async function call(protectedBy: Store, key: string, index: number): Promise<voi
 }
 
 function outcomeOf(error: unknown): Execution['outcome'] {
-  // On a busy machine an answer can take as long as the whole lease. Then nothing was run, and the caller may come again.
-  if (isAlonceError(error, 'IN_PROGRESS') || isAlonceError(error, 'LEASE_EXPIRED')) return 'refused'
+  if (isAlonceError(error, 'IN_PROGRESS')) return 'refused'
   if (isAlonceError(error, 'OUTCOME_UNCERTAIN')) return 'zombie'
   if (error instanceof Error && error.message === 'card declined') return 'failed'
   throw error
@@ -121,7 +120,7 @@ function work(): Promise<unknown> {
     case 'contender':
       return many((key) => withinALease(() => contend(key)))
     case 'caller':
-      return many((key, index) => call(store, key, index))
+      return many((key, index) => withinALease(() => call(store, key, index)))
     case 'stuck-contender':
       return withinALease(() => getStuck(keyOf(0)))
     case 'stuck-caller':

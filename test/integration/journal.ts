@@ -36,6 +36,9 @@ export interface Orders {
   readonly count: number
 }
 
+/** Three callers in four wait for a running attempt. A caller's name ends with its number. */
+export const isPatient = (owner: string): boolean => Number(owner.split('-').at(-1)) % 4 !== 0
+
 /** The shortest that DynamoDB allows. */
 export const LEASE_MS = 3000
 

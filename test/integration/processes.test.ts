@@ -6,7 +6,7 @@ import { afterAll, afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { dynamodbMissing, localConfig, testTable } from '../support/dynamodb-table.ts'
 import { type Execution, type Hold, problems } from '../support/history.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
-import { LEASE_MS, type Orders, type Place, sharedNow } from './journal.ts'
+import { isPatient, LEASE_MS, type Orders, type Place, sharedNow } from './journal.ts'
 import { Client } from './processes.ts'
 
 /**
@@ -106,9 +106,11 @@ describe.each(Object.entries(places))('real processes on %s', (_, { missing, ope
     for (const key of [plain, again, failing, killed, frozen]) {
       const outcomes = all.filter((call) => call.key === key).map((call) => call.outcome)
       expect([key, outcomes.filter((outcome) => outcome === 'completed').length]).toEqual([key, 1])
-      // Three in four are patient, and get the one result.
-      expect(outcomes.filter((outcome) => outcome === 'replayed').length).toBeGreaterThan(70)
+      expect(outcomes).toContain('replayed')
     }
+    // Whoever has waited, and has not run, has got the one result.
+    const waiters = calls.filter((call) => isPatient(call.owner) && !call.ran)
+    expect(new Set(waiters.map((call) => call.outcome))).toEqual(new Set(['replayed']))
     expect(calls.filter((call) => call.outcome === 'failed').map((call) => call.key)).toEqual([failing])
     // Once or twice: that its lease has ended, if the timer comes first, and that its completion was refused.
     expect(new Set(freezing.told)).toEqual(new Set(['lost']))

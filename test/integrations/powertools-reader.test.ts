@@ -354,5 +354,4 @@ test.skipIf(dynamodbMissing)(
     const otherTable = await cli.run('powertools', id, '--key-prefix', 'payments', '--key-attr', 'pk')
     expect(otherTable.err).toMatch(/another primary key. Give --key-attr, --sort-key-attr and --static-pk-value/)
   },
-  60_000,
 )

@@ -50,18 +50,14 @@ describe.each(standards)('decorators of the $standard standard', ({ standard, ex
   test.each([
     ['as it is', false],
     ['minified, with other names', true],
-  ])(
-    'bundled by esbuild, %s',
-    async (_how, minify) => {
-      const outfile = join(folder, `esbuild-${standard}-${minify}.mjs`)
-      const options = { bundle: true, platform: 'node', format: 'esm', target: 'node22', logLevel: 'error' } as const
-      const tsconfigRaw = { compilerOptions: { experimentalDecorators } }
-      await build({ ...options, entryPoints: [subject], conditions: ['@alonce/source'], minify, outfile, tsconfigRaw })
-      if (minify) expect(readFileSync(outfile, 'utf8')).not.toMatch(/class (Till|SelfCheckout)/)
-      expect(await printedBy(outfile)).toEqual(printed)
-    },
-    60_000,
-  )
+  ])('bundled by esbuild, %s', async (_how, minify) => {
+    const outfile = join(folder, `esbuild-${standard}-${minify}.mjs`)
+    const options = { bundle: true, platform: 'node', format: 'esm', target: 'node22', logLevel: 'error' } as const
+    const tsconfigRaw = { compilerOptions: { experimentalDecorators } }
+    await build({ ...options, entryPoints: [subject], conditions: ['@alonce/source'], minify, outfile, tsconfigRaw })
+    if (minify) expect(readFileSync(outfile, 'utf8')).not.toMatch(/class (Till|SelfCheckout)/)
+    expect(await printedBy(outfile)).toEqual(printed)
+  })
 })
 
 test('without a bundler, vitest’s own run of the subject prints the same', async () => {

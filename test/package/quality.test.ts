@@ -11,13 +11,9 @@ test.each([
   ['the compiler, of infra/', 'tsc', ['--noEmit', '-p', 'infra']],
   ['the linter and formatter', 'biome', ['check', '--error-on-warnings', '.']],
   ['the search for what nobody uses', 'knip', []],
-] as const)(
-  '%s has nothing to say',
-  async (_what, tool, args) => {
-    expect(await complaints(tool, args)).toBe('')
-  },
-  120_000,
-)
+] as const)('%s has nothing to say', async (_what, tool, args) => {
+  expect(await complaints(tool, args)).toBe('')
+})
 
 test('the linter catches a promise that nobody waits for', async () => {
   const folder = mkdtempSync(join(root, 'test/package/planted-'))

@@ -49,7 +49,6 @@ describe.each(backends)('fair locks, on $name', (backend) => {
       expect(costsOf(crowd).typicalWrites).toBeLessThanOrEqual(shared.byVersion ? 4 : 3)
       if (holdMs === 500) expect((crowd.length * holdMs) / (world.now - first)).toBeGreaterThanOrEqual(0.9)
     },
-    120_000,
   )
 
   test('L13 fair: a crowd that comes at once, to a lock that nobody has had: one refused write more for each', async () => {
