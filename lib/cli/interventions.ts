@@ -55,7 +55,8 @@ const BREAK: Intervention = {
   commandOf: (decision) => ({ type: 'lock.break', ...decision }),
 }
 
-const NEW_KEYS = 'The next call runs it with new downstream keys: a payment provider takes it for another payment.'
+const NEW_KEYS =
+  'The next call runs it with new downstream keys: a payment provider takes it for another payment, and parts under such keys run again.'
 const forgetting = ({ running, completed, yes }: ForgetOptions): Intervention => ({
   question: `Forget this operation? ${NEW_KEYS}`,
   done: 'forgotten',
@@ -100,7 +101,7 @@ const settlingWith = (result: StoredResult, { retain: retainMs, again }: SettleO
     if (again) return undefined
     return `It was settled by ${printable(intervention.by ?? 'somebody')}, perhaps since you looked. To correct its result, add --again.`
   },
-  commandOf: (decision) => ({ type: 'once.settle', ...decision, result, retainMs }),
+  commandOf: (decision) => ({ type: 'once.settle', ...decision, result, retainMs, corrects: again }),
 })
 
 /** @param name with or without `lock/` */

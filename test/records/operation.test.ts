@@ -102,7 +102,15 @@ const commands: { readonly [name: string]: OnceCommand } = {
     retainMs: 30_000,
     reason: 'charged',
   },
-  'correct 7': { type: 'once.settle', ...of('op2'), fence: 7 as Fence, result: resultOf('op2'), retainMs: 30_000 },
+  'settle 7 too': { type: 'once.settle', ...of('op2'), fence: 7 as Fence, result: resultOf('op2'), retainMs: 30_000 },
+  'correct 7': {
+    type: 'once.settle',
+    ...of('op2'),
+    fence: 7 as Fence,
+    result: resultOf('op2'),
+    retainMs: 30_000,
+    corrects: true,
+  },
   'settle 6': { type: 'once.settle', ...of('op'), fence: 6 as Fence, result: resultOf('op'), retainMs: 30_000 },
 }
 
@@ -189,6 +197,7 @@ const table = `
   A gave back    | 5000          | settle 7        | unchanged   | =
   op settled     | 30000         | settle 7        | unchanged   | =
   op settled     | 30000         | settle 6        | unchanged   | =
+  op settled     | 30000         | settle 7 too    | unchanged   | =
   op settled     | 30000         | correct 7       | settled     | op2 done, replayed until 60100
   B runs after A | 5000          | A completes     | lost        | =
   B runs after A | 5000          | A extends       | lost        | =
