@@ -343,6 +343,23 @@ describe('doctor finds what is wrong', () => {
     expect(err).toEqual(told)
   })
 
+  test.skipIf(serverMissing('postgres'))(
+    'PostgreSQL: a table of that name in another schema, which another role may take',
+    async () => {
+      const [table, schema] = [name(), name()]
+      const client = new pg.Client(serverUrl('postgres'))
+      await client.connect()
+      onTestFinished(() => client.end())
+      await client.query(`CREATE SCHEMA ${schema}; ${postgresTable(`${schema}.${table}`)}`)
+      const url = (named: string): string => `${serverUrl('postgres')}?table=${named}`
+      const told = expect.stringContaining(`${schema}.${table}`)
+      expect(await type({}, 'table', 'create', '--store', url(table))).toMatchObject({ status: 2, err: told })
+      expect((await type({}, 'table', 'create', '--store', url(`public.${table}`))).status).toBe(0)
+      expect(await wrongWith(url(table))).toMatchObject({ 'postgres.schema': { severity: 'warning', found: told } })
+      expect(await wrongWith(url(`public.${table}`))).not.toHaveProperty(['postgres.schema'])
+    },
+  )
+
   test('a quorum whose members are away', async () => {
     const away = 'redis://127.0.0.1:1'
     const { sqlite } = STORES

@@ -2,7 +2,8 @@ import type { Database } from '../../stores/databases.ts'
 import { type Answer, type Ask, askOf, failure } from '../../stores/postgres/client.ts'
 import { postgresTable } from '../../stores/postgres/store.ts'
 import type { CreatedTable, Finding } from '../backend.ts'
-import { durationText } from '../format.ts'
+import { durationText, printable } from '../format.ts'
+import { UsageError } from '../host.ts'
 
 type Postgres = Extract<Database, { readonly kind: 'postgres' }>
 
@@ -18,6 +19,8 @@ export async function hasPostgresTable({ client, table = 'alonce' }: Postgres): 
 export async function createPostgresTable(database: Postgres): Promise<CreatedTable> {
   const { client, table = 'alonce' } = database
   if (await hasPostgresTable(database)) return { table, created: false }
+  const [namesake] = await namesakeFindings(askOf(client), table).catch((error) => Promise.reject(failure(error)))
+  if (namesake) throw new UsageError(`Nothing was created: ${namesake.found}. ${namesake.remedy}`)
   try {
     // One transaction. Without the lock, of two that make the table at once one fails.
     await askOf(client)(`SELECT pg_advisory_xact_lock(hashtext('alonce')); ${postgresTable(table)}`, [])
@@ -25,6 +28,20 @@ export async function createPostgresTable(database: Postgres): Promise<CreatedTa
   } catch (error) {
     throw failure(error)
   }
+}
+
+/** A name with its schema has none: no table is called so. */
+const NAMESAKES = `SELECT relnamespace::regnamespace::text || '.' || relname AS name FROM pg_class
+  WHERE relname = $1::text AND relkind IN ('r', 'p') AND oid IS DISTINCT FROM to_regclass($1) ORDER BY 1 LIMIT 5`
+
+/** By default each role looks in a schema of its own name first: two roles may find two tables. */
+async function namesakeFindings(ask: Ask, table: string): Promise<readonly Finding[]> {
+  const names = (await ask(NAMESAKES, [table])).map(({ name }) => printable(String(name)))
+  if (names.length === 0) return []
+  const found = `another role may take ${names.join(' or ')} for the table ${table}, and run again what has run here`
+  return [
+    { check: 'postgres.schema', severity: 'warning', found, remedy: 'Name the schema for all callers: ?table=SCHEMA.TABLE' },
+  ]
 }
 
 export const CREATE_TABLE = 'Run: alonce table create'
@@ -58,7 +75,7 @@ const IDLE = `SELECT a.pid::text AS pid, max(coalesce(nullif(a.application_name,
 export async function postgresFindings({ client, table = 'alonce' }: Postgres): Promise<readonly Finding[]> {
   const ask = askOf(client)
   const [server = {}] = await ask(SERVER, [table])
-  const about = [...serverFindings(server), tableFinding(server, table)]
+  const about = [...serverFindings(server), tableFinding(server, table), ...(await namesakeFindings(ask, table))]
   if (server['found'] === null) return about
   return [...about, ...(await tableFindings(ask, table, server['sees'] === 'true'))]
 }

@@ -147,7 +147,7 @@ async function askAlone(client: Connection, text: string, values: Value[]): Prom
 export const inTransaction = (): AlonceError =>
   transactionOpen(
     'client',
-    'whose ROLLBACK would take the record back. Give the store a pool, or a client of its own; end each BEGIN with COMMIT or ROLLBACK.',
+    'whose ROLLBACK would take the record back. Give the store a pool; end each BEGIN with COMMIT or ROLLBACK.',
   )
 
 /**

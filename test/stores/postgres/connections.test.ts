@@ -1,8 +1,10 @@
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import pg from 'pg'
 import { expect, onTestFinished, test } from 'vitest'
 import { askOf } from '../../../lib/stores/postgres/client.ts'
+import { postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { serverMissing, serverUrl } from '../../support/servers.ts'
 
 /** ReadyForQuery, outside of a transaction. */
@@ -40,5 +42,21 @@ test.skipIf(serverMissing('postgres'))(
     await expect(askOf(pool)('SELECT 1', [])).rejects.toThrow(/connection/i)
     expect(uncaught).toEqual([])
     expect(pool.totalCount).toBe(0)
+  },
+)
+
+// Needs PostgreSQL.
+test.skipIf(serverMissing('postgres'))(
+  'a schema that comes first later does not get an empty table that hides the records',
+  async () => {
+    const client = new pg.Client(serverUrl('postgres'))
+    await client.connect()
+    onTestFinished(() => client.end())
+    const name = `t_${randomUUID().replaceAll('-', '')}`
+    await client.query(postgresTable(name))
+    await client.query(`CREATE SCHEMA ${name}; SET search_path = ${name}, public`)
+    await client.query(postgresTable(name))
+    const { rows } = await client.query('SELECT schemaname FROM pg_tables WHERE tablename = $1', [name])
+    expect(rows).toEqual([{ schemaname: 'public' }])
   },
 )

@@ -177,7 +177,7 @@ else
         const client = Object.assign(await own.connect(), older)
         await client.query(begin)
         if (!isClient) client.release()
-        const refused = { code: 'CONFIG_INVALID', option: 'client', message: expect.stringContaining('a client of its own') }
+        const refused = { code: 'CONFIG_INVALID', option: 'client', message: expect.stringContaining('Give the store a pool') }
         await expect(request(postgresRows({ client: isClient ? client : own, table: name }))).rejects.toMatchObject(refused)
         if (isClient) client.release(true)
       }
