@@ -211,7 +211,7 @@ interface Sized {
 export function ofTransaction(error: unknown): unknown {
   if (!(error instanceof AlonceError)) return error
   const { code, cause } = error
-  if (cause instanceof Error && cause.name === 'ValidationException') {
+  if (code !== 'STORE_DENIED' && cause instanceof Error && cause.name === 'ValidationException') {
     return configInvalid('items', `are no transaction that DynamoDB takes. It says: ${cause.message}`)
   }
   if (code !== 'STORE_NOT_FOUND' && code !== 'STORE_DENIED') return error

@@ -6,6 +6,7 @@ import { acquireLock, withIdempotency, withLock } from '../../../lib/index.ts'
 import { lockKey } from '../../../lib/records/key.ts'
 import { judge } from '../../../lib/stores/dynamodb/errors.ts'
 import { createTable, dynamodbStore } from '../../../lib/stores/dynamodb/store.ts'
+import { ofTransaction } from '../../../lib/stores/dynamodb/transact.ts'
 import type { Store } from '../../../lib/stores/store.ts'
 import { openDynamoDB } from '../../support/dynamodb-backend.ts'
 import { dynamodbMissing, localConfig, testTable } from '../../support/dynamodb-table.ts'
@@ -257,4 +258,6 @@ describe.skipIf(dynamodbMissing)('createTable', () => {
 test('I40 a disabled key of KMS is a refusal that may pass, not a table that does not fit', () => {
   const thrown = { name: 'ValidationException', message: 'KMS key disabled error: …' }
   expect(judge(thrown, 'shop')).toMatchObject({ error: { code: 'STORE_DENIED' } })
+  const { error } = Object(judge(Object.assign(new Error(), thrown), 'shop'))
+  expect(ofTransaction(error)).toMatchObject({ code: 'STORE_DENIED' })
 })
