@@ -111,31 +111,33 @@ export class Checkpoints {
     })
     const kept = await this.#save(name, value)
     this.#claim.lease.look()
-    return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
+    return kept as Awaited<T>
   }
 
   /**
-   * The text that was there before, if it was another one. `fn` has run, so a value that can't be kept is reported by an
-   * event, and is no reason to fail and run it again.
+   * Resolves to the value as later attempts get it: what they make of it, a step's name above all, must be the same. `fn` has run, so a
+   * value that can't be kept is reported by an event, and is no reason to fail and run it again.
    */
-  async #save(name: string, value: unknown): Promise<string | undefined> {
+  async #save(name: string, value: unknown): Promise<unknown> {
     const { call, lease } = this.#claim
     const { plan } = call
     const timing = this.#claim.startTiming()
+    let text: string | undefined
     try {
-      const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
+      text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
       const stored = await this.#send(name, text, timing)
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
-      return stored === text ? undefined : stored
+      // Another value was there before. It counts, and so does a failure to read it: not awaited, so not caught.
+      if (stored !== text) return this.#decode(stored)
     } catch (error) {
       if (isAlonceError(error) && error.code.startsWith('RESULT_') && plan.onUnstorable === 'hold')
         await this.#send(name, NO_VALUE, timing).catch(() => undefined) // `settle` sends it again
       if (error instanceof InvariantError || lease.end) throw error
       this.#report('checkpoint-failed', timing, error)
-      return undefined
     }
+    return text ? this.#decode(text).catch(() => value) : value
   }
 
   /** Resolves to the text that the record has now. */

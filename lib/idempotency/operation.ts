@@ -37,7 +37,8 @@ export interface Operation {
   extend(ms: number): Promise<void>
   /**
    * A recovery point: runs `fn` and keeps its value under `name`, so that a later attempt at the same payload, after a crash or a
-   * failure, gets the value and does not run it. What `fn` throws comes out, and is not kept. A value that can't be kept (larger
+   * failure, gets the value and does not run it. **Every attempt, the first too, gets the value as the codec reads it:** by default
+   * plain JSON, whatever its type says. What `fn` throws comes out, and is not kept. A value that can't be kept (larger
    * than 256 KiB, not serializable, the store is away) is reported by the event `checkpoint-failed`: `fn` has run, so its value is
    * returned. For one that is too large or not serializable a later attempt gets `RECORD_UNREADABLE` (`onUnstorable`).
    * At most 32 for an operation. An attempt that fails waits for those under way, and so does a lock within it; one that returns aborts them. A step holds its
@@ -180,6 +181,8 @@ export function unprotectedHandle(plan: Plan, key: RecordKey | undefined): Opera
 const MAX_NAME_CHARS = 128
 
 export function checkedName(name: string, of = 'downstream key'): string {
-  if (typeof name === 'string' && name.length > 0 && name.length <= MAX_NAME_CHARS) return name
-  throw new AlonceError('KEY_INVALID', `A ${of} needs a name of 1 to ${MAX_NAME_CHARS} characters.`)
+  // What a template makes of a missing id: all turns of a loop would be one.
+  if (typeof name === 'string' && name && name.length <= MAX_NAME_CHARS && !/undefined|\[object /.test(name)) return name
+  const message = `A ${of} needs a name of 1 to ${MAX_NAME_CHARS} characters, without "undefined" or "[object ".`
+  throw new AlonceError('KEY_INVALID', message)
 }

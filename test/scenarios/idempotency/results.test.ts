@@ -113,6 +113,7 @@ describe.each(backends)('results on $name', (backend) => {
     ['an Error', [new Error('declined')]],
     ['an Error with members', Object.assign(new Error('declined'), { code: 1 })],
     ['a Response', new Response('x')],
+    ['a response of node-fetch', Object.assign(Object.create({ bodyUsed: false }), { size: 0 })],
     ['a stream', new ReadableStream()],
     ['an Observable', new Observable(() => undefined)],
     ['a Blob', { file: new Blob(['x']) }],
