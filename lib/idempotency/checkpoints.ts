@@ -111,33 +111,31 @@ export class Checkpoints {
     })
     const kept = await this.#save(name, value)
     this.#claim.lease.look()
-    return kept as Awaited<T>
+    return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
   }
 
   /**
-   * Resolves to the value as later attempts get it: what they make of it, a step's name above all, must be the same. `fn` has run, so a
-   * value that can't be kept is reported by an event, and is no reason to fail and run it again.
+   * The text that was there before, if it was another one. `fn` has run, so a value that can't be kept is reported by an
+   * event, and is no reason to fail and run it again.
    */
-  async #save(name: string, value: unknown): Promise<unknown> {
+  async #save(name: string, value: unknown): Promise<string | undefined> {
     const { call, lease } = this.#claim
     const { plan } = call
     const timing = this.#claim.startTiming()
-    let text: string | undefined
     try {
-      text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
+      const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
       const stored = await this.#send(name, text, timing)
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
-      // Another value was there before. It counts, and so does a failure to read it: not awaited, so not caught.
-      if (stored !== text) return this.#decode(stored)
+      return stored === text ? undefined : stored
     } catch (error) {
       if (isAlonceError(error) && error.code.startsWith('RESULT_') && plan.onUnstorable === 'hold')
         await this.#send(name, NO_VALUE, timing).catch(() => undefined) // `settle` sends it again
       if (error instanceof InvariantError || lease.end) throw error
       this.#report('checkpoint-failed', timing, error)
+      return undefined
     }
-    return text ? this.#decode(text).catch(() => value) : value
   }
 
   /** Resolves to the text that the record has now. */

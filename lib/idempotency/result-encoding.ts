@@ -2,7 +2,6 @@ import { isNativeError } from 'node:util/types'
 import { isPlain, readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { isPromise } from '../events.ts'
-import { isStillRead } from '../lease/ended.ts'
 import type { StoredResult } from '../records/record.ts'
 
 /** What a call gets that need not run: the value again, or the error again. */
@@ -161,22 +160,12 @@ export interface Codec {
 
 /**
  * What Lambda itself would return: `JSON.stringify`, with `toJSON`. Members that are functions or symbols are left out, as there. What
- * would come back as nothing or as an empty object is refused: a function, a `Map`, a `Set`, an error, a response, a stream. A `Buffer`
- * comes back as one.
+ * would come back as nothing or as an empty object is refused: a function, a `Map`, a `Set`, an error, a response, a stream.
  */
 export const jsonCodec: Codec = {
   id: 'json',
   encode: (value) => Buffer.from(JSON.stringify(value, refuseHollow) ?? '', 'utf8'),
-  decode(bytes) {
-    const json = new TextDecoder('utf-8', { fatal: true }).decode(bytes)
-    return json ? JSON.parse(json, json.includes('"Buffer"') ? withBuffers : undefined) : undefined
-  },
-}
-
-/** `toString('hex')` of a plain object is one text for all. Only what has the very JSON of a `Buffer` is taken for one. */
-function withBuffers(_name: string, value: { readonly type?: unknown; readonly data: number[] } | null): unknown {
-  const bytes = value?.type === 'Buffer' && Array.isArray(value.data) && readable(() => Buffer.from(value.data))
-  return bytes && JSON.stringify(bytes) === JSON.stringify(value) ? bytes : value
+  decode: (bytes) => (bytes.byteLength === 0 ? undefined : JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))),
 }
 
 function refuseHollow(name: string, value: unknown): unknown {
@@ -191,9 +180,7 @@ export function isHollow(value: object): boolean {
   if (Array.isArray(value) || ArrayBuffer.isView(value)) return false
   if (isPlain(value)) return Object.hasOwn(value, Symbol.asyncIterator)
   if (isNativeError(value) || isPromise(value)) return true
-  return (
-    Symbol.asyncIterator in value || isStillRead(value) || Object.values(value).every((member) => typeof member === 'function')
-  )
+  return Symbol.asyncIterator in value || 'pipe' in value || Object.values(value).every((member) => typeof member === 'function')
 }
 
 export const nameOf = (value: object): string => value.constructor?.name || 'class instance'

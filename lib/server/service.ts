@@ -1,9 +1,10 @@
+import { readable } from '../check.ts'
 import type { MemberNode } from '../raft/node/member.ts'
 import type { CommandOutcome } from '../raft/node/outcomes.ts'
 import type { RecordKey } from '../records/record.ts'
 import { exactly } from '../records/time.ts'
 import type { Timer } from '../runtime.ts'
-import { decodeRecord } from '../stores/raft/codec.ts'
+import { decodeRecord, decodeRequest } from '../stores/raft/codec.ts'
 import {
   type Answer,
   jsonBody,
@@ -46,7 +47,7 @@ export function serve(
 ): void {
   const { lead, id } = member.node
   if (lead !== 0 && lead !== id) done(bare('not-leader'))
-  else if (kind === 'execute') member.node.submit(body, (submitted) => done(answerTo(submitted)))
+  else if (kind === 'execute') execute(member, body, done)
   else if (body.length > MAX_QUERY_BYTES) done(bare('too-large'))
   else if (kind === 'read') read(member, () => member.machine.get(textOf(body) as RecordKey) ?? NO_BODY, done)
   else if (kind === 'list') list(member, parsed(body), done)
@@ -54,6 +55,12 @@ export function serve(
 }
 
 export const bare = (outcome: Outcome): Answer => ({ outcome, body: NO_BODY })
+
+/** What can't be read stays out of the log: a later version might read it there, and apply what was refused. */
+function execute({ node }: Member, body: Uint8Array, done: Done): void {
+  if (readable(() => decodeRequest(body))) node.submit(body, (submitted) => done(answerTo(submitted)))
+  else done(bare('unreadable'))
+}
 
 function answerTo(submitted: CommandOutcome): Answer {
   switch (submitted.outcome) {

@@ -1,7 +1,9 @@
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
+import { readdirSync, readFileSync } from 'node:fs'
 import type { Socket } from 'node:net'
+import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -92,6 +94,18 @@ test.each([
   [{ servers: ['a:0'] }, /^Option "servers" .* node\.address/],
 ])('raftStore refuses %o, and says what to write', (options, message) => {
   expect(() => raftStore(options as never)).toThrow(message)
+})
+
+test('a command that the server can’t read stays out of its log: a later version might read it, and apply what was refused', async () => {
+  const data = newFolder()
+  const { address, store } = await embedded({ data })
+  const link = new SocketLink(endpointAt(address, {}), () => undefined)
+  await withLock({ store, key: 'before' }, () => undefined)
+  await new Promise((resolve) => link.send('execute', Buffer.from('of-a-later-version'), resolve))
+  await withLock({ store, key: 'afterwards' }, () => undefined)
+  const segments = readdirSync(data).filter((file) => file.startsWith('segment-'))
+  const log = Buffer.concat(segments.map((file) => readFileSync(join(data, file))))
+  expect(['afterwards', 'of-a-later-version'].filter((text) => log.includes(text))).toEqual(['afterwards'])
 })
 
 test('R7 R8 whatever a client sends is answered or ends its connection, and the server goes on', async () => {

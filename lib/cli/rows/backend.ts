@@ -3,7 +3,6 @@ import { crashedIn } from '../../records/operation-rules.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import { type Interval, UNKNOWN_TIME } from '../../records/time.ts'
 import { sleep, systemRuntime } from '../../runtime.ts'
-import { isFault } from '../../stores/quorum/hear.ts'
 import { recordOf, rowOf } from '../../stores/rows/record-text.ts'
 import type { ListedRows, Row, Rows, Seen } from '../../stores/rows/rows.ts'
 import type { Store } from '../../stores/store.ts'
@@ -55,9 +54,7 @@ export function rowsBackend({ store, rows: silent, name, diagnose, close }: Open
 function forOperators(error: unknown, name: string): unknown {
   if (!isAlonceError(error, 'STORE_UNAVAILABLE') || !error.cause) return error
   const { cause, maybeApplied } = error
-  const fault = cause instanceof AggregateError ? cause.errors.find(isFault) : undefined
-  const mend = fault ? ` And a member needs mending: ${fault.message}` : ''
-  return new AlonceError('STORE_UNAVAILABLE', `${whyUnanswered(cause, name)} Check the URL and the network.${mend}`, {
+  return new AlonceError('STORE_UNAVAILABLE', `${whyUnanswered(cause, name)} Check the URL and the network.`, {
     cause,
     maybeApplied,
   })

@@ -4,19 +4,16 @@ import { LARGE_BODY, type Row, type Seen, unanswered } from '../rows/rows.ts'
 import { type Answer, inTransaction, REPLICA } from './client.ts'
 
 /**
- * The statements that make the table, for a migration. They can be run again. (`IF NOT EXISTS` would look in the first schema only, and
- * an empty table there would hide the records.)
+ * The statements that make the table, for a migration. They can be run again.
  *
  * @throws AlonceError `CONFIG_INVALID`
  */
-export const postgresTable = (table = 'alonce'): string => `DO $$ BEGIN IF to_regclass('${quoted(table)}') IS NULL THEN
-CREATE TABLE IF NOT EXISTS ${quoted(table)} (
+export const postgresTable = (table = 'alonce'): string => `CREATE TABLE IF NOT EXISTS ${quoted(table)} (
   key text COLLATE "C" PRIMARY KEY,
   version bigint NOT NULL,
   body text NOT NULL,
   purge_at timestamptz
 ) WITH (fillfactor = 70);
-END IF; END $$;
 CREATE INDEX IF NOT EXISTS "${table.split('.').at(-1)}_purge_at" ON ${quoted(table)} (purge_at);
 `
 

@@ -216,7 +216,7 @@ export class Proposer {
 
   /** Waits for a majority that says yes; or, unless it is to accept, one that says no and agrees on what there is. */
   async #hear(asked: readonly Promise<Answer>[], inDoubt: boolean, phase?: 'accept'): Promise<Heard<Answer>> {
-    const { name, members, runtime, clock, majority, requestTimeoutMs } = this.#quorum
+    const { name, runtime, clock, majority, requestTimeoutMs } = this.#quorum
     const enough = (answers: readonly Answer[]): boolean => {
       const count = ayes(answers).length
       return count >= majority || (count === 0 && phase === undefined && chosen(answers, majority) !== undefined)
@@ -225,10 +225,8 @@ export class Proposer {
     const sent = readClock(runtime.clock)
     const heard = await hear(asked, { majority, enough, patienceMs, timeoutMs: requestTimeoutMs }, runtime)
     if (heard.answers.length < majority) {
-      const faults = heard.errors.filter(isFault)
-      // While the members without a fault could be a majority, it is an outage, and may pass.
-      if (!inDoubt && members.length - faults.length < majority) throw faults[0]
-      throw unanswered(name, new AggregateError(heard.errors, 'No majority has answered'), inDoubt)
+      const fault = inDoubt ? undefined : heard.errors.find(isFault)
+      throw fault ?? unanswered(name, new AggregateError(heard.errors, 'No majority has answered'), inDoubt)
     }
     const { earliest, latest } = hull(heard.answers)
     clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: readClock(runtime.clock) })
