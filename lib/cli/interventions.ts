@@ -101,7 +101,7 @@ const settlingWith = (result: StoredResult, { retain: retainMs, again }: SettleO
     if (again) return undefined
     return `It was settled by ${printable(intervention.by ?? 'somebody')}, perhaps since you looked. To correct its result, add --again.`
   },
-  commandOf: (decision) => ({ type: 'once.settle', ...decision, result, retainMs, corrects: again }),
+  commandOf: (decision) => ({ type: 'once.settle', ...decision, result, retainMs, unlessCompleted: !again }),
 })
 
 /** @param name with or without `lock/` */

@@ -121,15 +121,16 @@ export interface OnceUnhold extends Addressed {
   readonly by?: string | undefined
 }
 /**
- * An operator completes the operation of an attempt whose lease has ended: its effect has happened, and this is its result.
+ * An operator completes the operation of an attempt whose lease has ended: its effect has happened, and this is its result. It also
+ * corrects the result of an earlier such command.
  */
 export interface OnceSettle extends Addressed {
   readonly type: 'once.settle'
   readonly fence: Fence
   readonly result: StoredResult
   readonly retainMs: number
-  /** It may replace the result of an earlier such command. Without it, of two operators only one is told `settled`. */
-  readonly corrects?: boolean | undefined
+  /** It is no correction: of two operators, only one is told `settled`. */
+  readonly unlessCompleted?: boolean | undefined
   readonly reason?: string | undefined
   readonly by?: string | undefined
 }

@@ -286,8 +286,8 @@ const isDead = (record: OnceRecord, { fence }: OnceUnhold | OnceSettle, { earlie
  * Whether an operator puts right what an operator has settled: an attempt's own result never has the fence of an intervention. A late copy
  * of the former command must not undo the correction.
  */
-const isCorrected = (record: OnceRecord, { fence, owner, corrects }: OnceSettle, moment: Moment): boolean =>
-  corrects === true &&
+const isCorrected = (record: OnceRecord, { fence, owner, unlessCompleted }: OnceSettle, moment: Moment): boolean =>
+  !unlessCompleted &&
   record.status === 'completed' &&
   record.fence === fence &&
   record.intervention?.fence === fence &&

@@ -102,14 +102,14 @@ const commands: { readonly [name: string]: OnceCommand } = {
     retainMs: 30_000,
     reason: 'charged',
   },
-  'settle 7 too': { type: 'once.settle', ...of('op2'), fence: 7 as Fence, result: resultOf('op2'), retainMs: 30_000 },
-  'correct 7': {
+  'correct 7': { type: 'once.settle', ...of('op2'), fence: 7 as Fence, result: resultOf('op2'), retainMs: 30_000 },
+  'settle 7 too': {
     type: 'once.settle',
     ...of('op2'),
     fence: 7 as Fence,
     result: resultOf('op2'),
     retainMs: 30_000,
-    corrects: true,
+    unlessCompleted: true,
   },
   'settle 6': { type: 'once.settle', ...of('op'), fence: 6 as Fence, result: resultOf('op'), retainMs: 30_000 },
 }

@@ -174,9 +174,9 @@ export const leaseCases: readonly Case[] = [
       assert(replay.outcome === 'completed')
       assert.deepEqual(bytesOf(replay.result), bytesOf(result))
       const corrected = { ...settle, owner: 'second operator', result: resultOf('refunded'.repeat(500)) }
-      await t.refused(t.once, [[corrected, 'unchanged']])
-      assert.equal((await t.send({ ...corrected, corrects: true })).outcome, 'settled')
-      await t.refused(t.once, [[{ ...settle, corrects: true }, 'unchanged', AGAIN]])
+      await t.refused(t.once, [[{ ...corrected, unlessCompleted: true }, 'unchanged']])
+      assert.equal((await t.send(corrected)).outcome, 'settled')
+      await t.refused(t.once, [[settle, 'unchanged', AGAIN]])
       const anew = await t.send(t.begin('C'))
       assert(anew.outcome === 'completed')
       assert.deepEqual(bytesOf(anew.result), bytesOf(corrected.result))
