@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import pg from 'pg'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { AlonceError, acquireLock, makeIdempotent, withIdempotency, withLock } from '../../lib/index.ts'
+import { AlonceError, acquireLock, makeIdempotent, releaseAll, withIdempotency, withLock } from '../../lib/index.ts'
 import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
 import { quorumRows, quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows } from '../../lib/stores/redis.ts'
@@ -113,13 +113,25 @@ describe('members that fail', () => {
     await expect(quorumRows([a, missing, denied]).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
   })
 
-  test('I11 one damaged member and one that is away are an outage, so a result is sent again', async () => {
-    vi.spyOn(process, 'emitWarning').mockReturnValue()
-    const damaged = failing('sqlite', new AlonceError('STORE_SCHEMA', 'The file is not a database.'))
-    const away = failing('redis', new AlonceError('STORE_UNAVAILABLE', 'Connection refused.'))
-    const [a] = three() as [MemoryRows]
-    await expect(quorumRows([a, damaged, away]).load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
-  })
+  test.each(['STORE_UNAVAILABLE', 'STORE_DENIED'] as const)(
+    'I11 a result is sent again while one member is damaged, and another says %s',
+    async (code) => {
+      vi.spyOn(process, 'emitWarning').mockReturnValue()
+      const damaged = failing('sqlite', new AlonceError('STORE_SCHEMA', 'The file is not a database.'))
+      const [a, b] = three() as [MemoryRows, MemoryRows]
+      const away = failing('redis', new AlonceError(code, 'Not now.'))
+      let refusals = 0
+      const now = (): Rows => (refusals-- > 0 ? away : b)
+      const flaky: Rows = { name: 'redis', load: (key) => now().load(key), swap: (...swap) => now().swap(...swap) }
+      const options = { store: quorumStore([a, damaged, flaky]), operation: 'pay', key: 'p1', onEvent: () => undefined }
+      await withIdempotency(options, () => {
+        refusals = 2
+        return 'first'
+      })
+      await releaseAll(options.store)
+      expect(await withIdempotency(options, () => 'second')).toBe('first')
+    },
+  )
 
   test('a table that another store writes to is refused, not misread', async () => {
     vi.spyOn(process, 'emitWarning').mockReturnValue()

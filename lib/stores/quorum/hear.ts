@@ -1,4 +1,4 @@
-import { type AlonceError, isAlonceError } from '../../errors.ts'
+import { AlonceError, isAlonceError } from '../../errors.ts'
 import type { Runtime } from '../../runtime.ts'
 
 export interface Question<A> {
@@ -62,6 +62,10 @@ export const isRefusal = (error: unknown): boolean => isAlonceError(error) && er
 
 /** Somebody has to mend it: a table is missing, or a permission. */
 export const isFault = (error: unknown): error is AlonceError => isAlonceError(error) && error.code !== 'STORE_UNAVAILABLE'
+
+/** One member's fault need not last for the quorum: another may come back. So a result is sent again. */
+export const passing = ({ code, message, cause, key, option, maybeApplied }: AlonceError): AlonceError =>
+  new AlonceError(code, message, { cause, key, option, maybeApplied, retryAfterMs: 1000 })
 
 export const EMPTIED =
   'A member that has lost its data must not vote yet, or payments may run twice: read "When a member has lost its data" in the guide to quorums.'

@@ -2,7 +2,7 @@ import { type ClockReading, type Interval, UNKNOWN_TIME } from '../../records/ti
 import { backOffMs, type Runtime, sleep } from '../../runtime.ts'
 import { MAX_LATE_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from '../rows/rows.ts'
 import { longest, readClock, type ServerClock } from '../server-clock.ts'
-import { type Heard, hear, isFault, isRefusal } from './hear.ts'
+import { type Heard, hear, isFault, isRefusal, passing } from './hear.ts'
 import { EMPTY, type Register, registerOf, rowOf } from './register.ts'
 
 /**
@@ -226,7 +226,8 @@ export class Proposer {
     const heard = await hear(asked, { majority, enough, patienceMs, timeoutMs: requestTimeoutMs }, runtime)
     if (heard.answers.length < majority) {
       const fault = inDoubt ? undefined : heard.errors.find(isFault)
-      throw fault ?? unanswered(name, new AggregateError(heard.errors, 'No majority has answered'), inDoubt)
+      if (fault) throw passing(fault)
+      throw unanswered(name, new AggregateError(heard.errors, 'No majority has answered'), inDoubt)
     }
     const { earliest, latest } = hull(heard.answers)
     clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: readClock(runtime.clock) })
