@@ -1,4 +1,3 @@
-import type { Pool, PoolClient } from 'pg'
 import { configInvalid } from '../errors.ts'
 import { systemRuntime } from '../runtime.ts'
 import type { PostgresClient } from './postgres/store.ts'
@@ -46,30 +45,13 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
   })
   // An idle connection has broken: the pool makes another one.
   pool.on('error', () => undefined)
-  dropSilentAfterTimeout(pool)
+  // A firewall or a failover drops all connections at once, and the pool would try them one by one, a time-out each. They are asked, not
+  // closed: the request may only have been slow, and a new login may be refused.
+  pool.on('release', (error: Error | undefined) => {
+    if (error?.message !== 'Query read timeout') return
+    for (let idle = pool.idleCount; idle > 0; idle--) pool.query('SELECT 1').catch(() => undefined)
+  })
   return { client: pool, close: () => pool.end() }
-}
-
-/**
- * A firewall or a failover drops all connections at once, and the pool would try them one by one, a time-out each. Those that have
- * answered since the request was sent are alive, and stay.
- */
-function dropSilentAfterTimeout(pool: Pool): void {
-  let turn = 0
-  const since = new WeakMap<PoolClient, number>()
-  const idle = new Set<PoolClient>()
-  pool.on('remove', (connection) => idle.delete(connection))
-  pool.on('acquire', (connection) => {
-    idle.delete(connection)
-    since.set(connection, turn++)
-  })
-  pool.on('release', (error: Error | undefined, connection) => {
-    const sentAt = since.get(connection) ?? 0
-    since.set(connection, turn++)
-    if (!error) idle.add(connection)
-    else if (error.message === 'Query read timeout')
-      for (const other of idle) if ((since.get(other) ?? 0) < sentAt) other.connection.stream.destroy()
-  })
 }
 
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {

@@ -166,7 +166,7 @@ async function silentNetwork(to: URL) {
   }
 }
 
-test.skipIf(missing)('I11 after a time-out, pg does not try the other connections that have been silent as long', async () => {
+test.skipIf(missing)('I11 after a time-out, pg finds its other silent connections all at once', async () => {
   const network = await silentNetwork(new URL(serverUrl('postgres')))
   const { client, close } = (await withPg(network.url, 3000)) ?? notInstalled('PostgreSQL', 'pg')
   const pool = client as pg.Pool
@@ -177,6 +177,20 @@ test.skipIf(missing)('I11 after a time-out, pg does not try the other connection
   await close()
   network.close()
 })
+
+test.skipIf(missing)(
+  'I11 after a request that was only slow, pg keeps its other connections: a new login may be refused',
+  async () => {
+    const { client, close } = (await withPg(serverUrl('postgres'), 10_000)) ?? notInstalled('PostgreSQL', 'pg')
+    const pool = client as pg.Pool
+    const [slow, ...others] = await Promise.all([1, 2, 3].map(() => pool.connect()))
+    for (const connection of others) connection.release()
+    slow?.release(new Error('Query read timeout'))
+    await expect.poll(() => pool.waitingCount === 0 && pool.idleCount === pool.totalCount).toBe(true)
+    for (const connection of others) expect((await connection.query('SELECT 1')).rowCount).toBe(1)
+    await close()
+  },
+)
 
 test('I11 postgres connects again within a second, however often it has failed', async () => {
   const port = await freePort()

@@ -40,7 +40,12 @@ async function namesakeFindings(ask: Ask, table: string): Promise<readonly Findi
   if (names.length === 0) return []
   const found = `another role may take ${names.join(' or ')} for the table ${table}, and run again what has run here`
   return [
-    { check: 'postgres.schema', severity: 'warning', found, remedy: 'Name the schema for all callers: ?table=SCHEMA.TABLE' },
+    {
+      check: 'postgres.schema',
+      severity: 'warning',
+      found,
+      remedy: 'Find the one that has the records, and give all callers its whole name: ?table=SCHEMA.TABLE',
+    },
   ]
 }
 

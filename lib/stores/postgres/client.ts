@@ -115,14 +115,14 @@ async function askPool(pool: Pool, text: string, values: Value[]): Promise<reado
 
 /**
  * A connection that breaks tells it twice: to the request, and to listeners, without which the process ends. It may break in the very
- * chunk that makes it ready, so only a callback is early enough. A `connect` of the user's may know none.
+ * chunk that makes it ready, so only a callback is early enough. Another `connect` than that of `pg` may know none.
  */
 function borrow(pool: Pool): Promise<Borrowed> {
   const heard = (connection: Borrowed): Borrowed => {
     connection.on('error', ignore)
     return connection
   }
-  if (!isPlain(pool)) return Promise.resolve(pool.connect()).then(heard)
+  if (!isPlain(pool) || pool.connect.length === 0) return Promise.resolve(pool.connect()).then(heard)
   return new Promise((resolve, reject) => {
     void pool.connect((error, connection) => (error ? reject(error) : resolve(heard(connection))))
   })

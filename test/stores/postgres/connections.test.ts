@@ -1,10 +1,8 @@
-import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import pg from 'pg'
 import { expect, onTestFinished, test } from 'vitest'
 import { askOf } from '../../../lib/stores/postgres/client.ts'
-import { postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { serverMissing, serverUrl } from '../../support/servers.ts'
 
 /** ReadyForQuery, outside of a transaction. */
@@ -46,17 +44,17 @@ test.skipIf(serverMissing('postgres'))(
 )
 
 // Needs PostgreSQL.
-test.skipIf(serverMissing('postgres'))(
-  'a schema that comes first later does not get an empty table that hides the records',
-  async () => {
-    const client = new pg.Client(serverUrl('postgres'))
-    await client.connect()
-    onTestFinished(() => client.end())
-    const name = `t_${randomUUID().replaceAll('-', '')}`
-    await client.query(postgresTable(name))
-    await client.query(`CREATE SCHEMA ${name}; SET search_path = ${name}, public`)
-    await client.query(postgresTable(name))
-    const { rows } = await client.query('SELECT schemaname FROM pg_tables WHERE tablename = $1', [name])
-    expect(rows).toEqual([{ schemaname: 'public' }])
-  },
-)
+test.skipIf(serverMissing('postgres'))('a pool of another make, whose connect takes no callback, is served too', async () => {
+  const inner = new pg.Pool({ connectionString: serverUrl('postgres') })
+  onTestFinished(() => inner.end())
+  class OtherPool {
+    readonly query = inner.query.bind(inner)
+    get totalCount(): number {
+      return inner.totalCount
+    }
+    connect(): Promise<pg.PoolClient> {
+      return inner.connect()
+    }
+  }
+  expect(await askOf(new OtherPool())(`SELECT 'up' AS state`, [])).toEqual([{ state: 'up' }])
+})
