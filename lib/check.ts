@@ -108,7 +108,7 @@ export function refuseGenerator(value: unknown): void {
  */
 const isLazy = (value: { readonly [Symbol.toStringTag]?: string; readonly subscribe?: unknown }): boolean =>
   value[Symbol.toStringTag] === 'Iterator Helper' ||
-  ('next' in value && Symbol.asyncIterator in value) ||
+  ('throw' in value && Symbol.asyncIterator in value) ||
   ('pipe' in value && typeof value.subscribe === 'function')
 
 /** Where the result is dropped, nobody would hear that a stream was never read to its end. A response's body does not matter. */

@@ -37,15 +37,15 @@ export interface Operation {
   extend(ms: number): Promise<void>
   /**
    * A recovery point: runs `fn` and keeps its value under `name`, so that a later attempt at the same payload, after a crash or a
-   * failure, gets the value and does not run it. **Every attempt, the first too, gets the value as the codec reads it:** by default
-   * plain JSON, whatever its type says. What `fn` throws comes out, and is not kept. A value that can't be kept (larger
+   * failure, gets the value and does not run it. **Return plain JSON:** a later attempt gets the value as the codec reads it, whatever its
+   * type says, and would make other names and decisions of a `Date`, a `Buffer` or an instance. What `fn` throws comes out, and is not kept. A value that can't be kept (larger
    * than 256 KiB, not serializable, the store is away) is reported by the event `checkpoint-failed`: `fn` has run, so its value is
    * returned. For one that is too large or not serializable a later attempt gets `RECORD_UNREADABLE` (`onUnstorable`).
    * At most 32 for an operation. An attempt that fails waits for those under way, and so does a lock within it; one that returns aborts them. A step holds its
    * whole database transaction: a rollback does not take a checkpoint back.
    *
-   * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `KEY_INVALID` for the name,
-   * `CONFIG_INVALID` for too many, `HELD_BY_CALLER` within itself, `RECORD_UNREADABLE`
+   * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError
+   * `CONFIG_INVALID` for the name or for too many, `HELD_BY_CALLER` within itself, `RECORD_UNREADABLE`
    */
   checkpoint<T>(name: string, fn: () => T): Promise<Awaited<T>>
   /**
@@ -182,7 +182,8 @@ const MAX_NAME_CHARS = 128
 
 export function checkedName(name: string, of = 'downstream key'): string {
   // What a template makes of a missing id: all turns of a loop would be one.
-  if (typeof name === 'string' && name && name.length <= MAX_NAME_CHARS && !/undefined|\[object /.test(name)) return name
-  const message = `A ${of} needs a name of 1 to ${MAX_NAME_CHARS} characters, without "undefined" or "[object ".`
-  throw new AlonceError('KEY_INVALID', message)
+  if (typeof name === 'string' && name && name.length <= MAX_NAME_CHARS && !/undefined\b|\[object |\uFFFD/.test(name)) return name
+  const message = `A ${of} needs a name of 1 to ${MAX_NAME_CHARS} characters, without "undefined", "[object " or U+FFFD.`
+  // Not KEY_INVALID: a client would send another key, and the steps before this one would run again.
+  throw new AlonceError('CONFIG_INVALID', message)
 }

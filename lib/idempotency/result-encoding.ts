@@ -180,7 +180,10 @@ export function isHollow(value: object): boolean {
   if (Array.isArray(value) || ArrayBuffer.isView(value)) return false
   if (isPlain(value)) return Object.hasOwn(value, Symbol.asyncIterator)
   if (isNativeError(value) || isPromise(value)) return true
-  return Symbol.asyncIterator in value || 'pipe' in value || Object.values(value).every((member) => typeof member === 'function')
+  return (
+    [Symbol.asyncIterator, 'pipe', 'bodyUsed'].some((name) => name in value) ||
+    Object.values(value).every((member) => typeof member === 'function')
+  )
 }
 
 export const nameOf = (value: object): string => value.constructor?.name || 'class instance'

@@ -97,7 +97,7 @@ describe('the seam for middleware', () => {
     const { handle } = begun
     expect(handle).toMatchObject({ isProtected: false, fence: 0, attempt: 1 })
     await handle.extend(1000)
-    expect(() => handle.downstreamKey('')).toThrow(expect.objectContaining({ code: 'KEY_INVALID' }))
+    expect(() => handle.downstreamKey('')).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID' }))
     expect(await s.record()).toBeUndefined()
   })
 

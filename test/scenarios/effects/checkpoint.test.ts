@@ -426,7 +426,7 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(ran).toBe(false)
   })
 
-  test.each(['', 'x'.repeat(129), undefined])('the name %j is KEY_INVALID, and nothing runs', async (name) => {
+  test.each(['', 'x'.repeat(129), undefined])('the name %j is CONFIG_INVALID, and nothing runs', async (name) => {
     const s = await stage(backend)
     let ran = false
     const call = withIdempotency(options(s.actor()), (operation) =>
@@ -436,7 +436,7 @@ describe.each(backends)('recovery points on $name', (backend) => {
         }),
       ),
     )
-    expect(await s.world.run(call)).toMatchObject({ error: { code: 'KEY_INVALID' } })
+    expect(await s.world.run(call)).toMatchObject({ error: { code: 'CONFIG_INVALID' } })
     expect(ran).toBe(false)
   })
 

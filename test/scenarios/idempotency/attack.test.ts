@@ -704,48 +704,26 @@ test('L36 an async generator that a compiler has rewritten for an older target i
   await expect(withIdempotency({ ...own(), key: 'p1' }, payAll)).rejects.toEqual(configInvalid('fn'))
 })
 
-test('a step’s value is the same in every attempt, so names that are made of it are too', async () => {
-  const [settings, charged] = [{ ...own(), key: 'p1' }, [] as string[]]
-  const payAll = async ({ checkpoint, attempt }: Operation): Promise<void> => {
-    for (const day of await checkpoint('days', () => [new Date(0), new Date(DAY_MS)]))
-      await checkpoint(`charge-${day}`, () => charged.push(String(day)))
-    if (attempt === 1) throw new Error('no mail')
-  }
-  await expect(withIdempotency(settings, payAll)).rejects.toThrow('no mail')
-  await withIdempotency(settings, payAll)
-  expect(charged).toEqual(['1970-01-01T00:00:00.000Z', '1970-01-02T00:00:00.000Z'])
+test('the attempt that takes a step gets its value itself: as JSON, a refusal might look like a success', async () => {
+  const declined = Object.assign(new Error('declined'), { toJSON: () => ({}) })
+  const pay = async ({ checkpoint }: Operation) => (await checkpoint('charge', () => declined)) === declined
+  expect(await withIdempotency({ ...own(), key: 'p1' }, pay)).toBe(true)
 })
 
-test('a Buffer comes back as one, from a step and in a replay: as a plain object, the text of each would be the same', async () => {
-  const alike = [
-    { type: 'Buffer', data: [256] },
-    { type: 'Buffer', data: [1], more: 1 },
-    { type: 'Buffer', data: [{ valueOf: 1, toString: 1 }] },
-  ]
-  const [settings, value] = [
-    { ...own(), key: 'p1' },
-    { reference: Buffer.from([0, 200]), alike },
-  ]
-  const pay = () => withIdempotency(settings, ({ checkpoint }) => checkpoint('reference', () => value))
-  for (const result of [await pay(), await pay()]) {
-    expect(result.reference.toString('hex')).toBe('00c8')
-    expect(JSON.stringify(result.alike)).toBe(JSON.stringify(alike))
-  }
-})
-
-test('a step whose own value its codec can’t read goes on with that value', async () => {
-  const codec = { id: 'half', encode: () => new Uint8Array(1), decode: () => Promise.reject(new Error('no permission')) }
-  expect(await withIdempotency({ ...own(), key: 'p1', codec }, ({ checkpoint }) => checkpoint('charge', () => 'ch_1'))).toBe(
-    'ch_1',
-  )
-})
-
-test.each([undefined, {}])('the name of a step or a downstream key that is made of %o is refused: all would be one', (id) =>
-  withIdempotency({ ...own(), key: 'p1' }, async ({ checkpoint, downstreamKey }) => {
-    await expect(checkpoint(`charge-${id}`, () => 1)).rejects.toMatchObject({ code: 'KEY_INVALID' })
-    expect(() => downstreamKey(`charge_${id}`)).toThrow(expect.objectContaining({ code: 'KEY_INVALID' }))
-  }),
+test.each([undefined, {}, Buffer.from([200])])(
+  'the name of a step or a downstream key that is made of %o is refused: all would be one',
+  (id) =>
+    withIdempotency({ ...own(), key: 'p1' }, async ({ checkpoint, downstreamKey }) => {
+      await expect(checkpoint(`charge-${id}`, () => 1)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+      expect(await checkpoint('book-undefined_behaviour', () => 1)).toBe(1)
+      expect(() => downstreamKey(`charge_${id}`)).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID' }))
+    }),
 )
+
+test('a page of an SDK that has been loaded is no generator, though it has next and iterates', async () => {
+  const page = { result: [1], next: () => undefined, async *[Symbol.asyncIterator]() {} }
+  expect(await withLock({ store: memoryStore(), key: 'k' }, () => page)).toBe(page)
+})
 
 test('promises in arrays within arrays are waited for, and their failure is the operation’s', async () => {
   const payAll = () => Promise.all([['ann'], ['bob']].map((names) => names.map((name) => Promise.reject(new Error(name)))))
