@@ -124,8 +124,11 @@ describe('members that fail', () => {
       const now = (): Rows => (refusals-- > 0 ? away : b)
       const flaky: Rows = { name: 'redis', load: (key) => now().load(key), swap: (...swap) => now().swap(...swap) }
       const options = { store: quorumStore([a, damaged, flaky]), operation: 'pay', key: 'p1', onEvent: () => undefined }
-      await withIdempotency(options, () => {
-        refusals = 2
+      await withIdempotency(options, async ({ extend }) => {
+        // After a failed write the next begins with a prepare, whose failure leaves nothing in doubt.
+        refusals = Number.POSITIVE_INFINITY
+        await expect(extend(120_000)).rejects.toThrow()
+        refusals = 1
         return 'first'
       })
       await releaseAll(options.store)

@@ -183,9 +183,11 @@ test.skipIf(missing)(
   async () => {
     const { client, close } = (await withPg(serverUrl('postgres'), 10_000)) ?? notInstalled('PostgreSQL', 'pg')
     const pool = client as pg.Pool
-    const [slow, ...others] = await Promise.all([1, 2, 3].map(() => pool.connect()))
-    for (const connection of others) connection.release()
-    slow?.release(new Error('Query read timeout'))
+    const all = await Promise.all([1, 2, 3].map(() => pool.connect()))
+    for (const connection of all) connection.release()
+    const slow = await pool.connect()
+    const others = all.filter((connection) => connection !== slow)
+    slow.release(new Error('Query read timeout'))
     await expect.poll(() => pool.waitingCount === 0 && pool.idleCount === pool.totalCount).toBe(true)
     for (const connection of others) expect((await connection.query('SELECT 1')).rowCount).toBe(1)
     await close()
