@@ -11,10 +11,13 @@ export class KnownCluster {
   readonly #given: readonly string[]
   readonly #refusing = new Set<string>()
   #known: ServerHello | undefined
+  /** For good: a member that replays its log tells the members of long ago. */
+  #hasKnownSeveral: boolean
 
   constructor(given: readonly string[]) {
     this.#given = given
     this.addresses = given
+    this.#hasKnownSeveral = given.length > 1
   }
 
   includes(hello: ServerHello | undefined): boolean {
@@ -27,6 +30,7 @@ export class KnownCluster {
     if (this.#known && !this.includes(hello)) warn(address, this.#known, hello)
     this.#known = hello
     this.addresses = [...new Set([...this.#given, ...(hello.members.length > 1 ? hello.members : [])])]
+    this.#hasKnownSeveral ||= this.addresses.length > 1
     return undefined
   }
 
@@ -42,7 +46,7 @@ export class KnownCluster {
 
   /** A client follows a cluster that was restored since, and never goes back. */
   #objection(address: string, { clusterId, members, restoredAtMs }: ServerHello): Stranger | undefined {
-    if (this.addresses.length === 1 || restoredAtMs > (this.#known?.restoredAtMs ?? 0)) return undefined
+    if (!this.#hasKnownSeveral || restoredAtMs > (this.#known?.restoredAtMs ?? 0)) return undefined
     if (this.#known)
       return new Stranger(
         `${address} belongs to cluster ${clusterId}, not to ${this.#known.clusterId}. If that is right, restart this process.`,
