@@ -296,6 +296,12 @@ describe('doctor finds what is wrong', () => {
       })
   })
 
+  test.skipIf(serverMissing('redis'))('Redis: a server that would take writes as a replica', async () => {
+    const redis = await startRedis(['--replica-read-only', 'no'])
+    onTestFinished(() => redis.stop())
+    expect(await wrongWith(redis.url)).toMatchObject({ 'redis.replica-read-only': { severity: 'error' } })
+  })
+
   test.skipIf(serverMissing('redis'))('Redis: no fsync during a rewrite', async () => {
     const redis = await startRedis(['--appendfsync', 'always', '--no-appendfsync-on-rewrite', 'yes'])
     onTestFinished(() => redis.stop())

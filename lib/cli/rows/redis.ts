@@ -7,7 +7,8 @@ export async function redisFindings({ client }: Extract<Database, { readonly kin
   const setting = (name: string): Promise<string | undefined> =>
     client.sendCommand(['CONFIG', 'GET', name]).then(settingIn, () => undefined)
   const fsync = await setting('appendfsync')
-  return [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
+  const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
+  return (await setting('replica-read-only')) === 'no' ? [...all, writableReplica(info)] : all
 }
 
 type Info = ReadonlyMap<string, string>
@@ -85,6 +86,13 @@ function eviction(info: Info): Finding {
     remedy: forGood(info, 'CONFIG SET maxmemory-policy noeviction'),
   }
 }
+
+const writableReplica = (info: Info): Finding => ({
+  check: 'redis.replica-read-only',
+  severity: 'error',
+  found: 'replica-read-only is "no": after a failover this server would go on granting locks, beside its successor',
+  remedy: forGood(info, 'CONFIG SET replica-read-only yes'),
+})
 
 function replicas(info: Info): Finding {
   const check = 'redis.replicas'
