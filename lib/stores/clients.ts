@@ -26,9 +26,13 @@ export function notInstalled(database: string, packages: string): never {
 /** Few, because each connection costs the server memory, and a request takes a millisecond. */
 const MAX_CONNECTIONS = 10
 
-/** What a former primary says after a failover. It keeps its connections, and only a new one leads to its successor. */
-const READ_ONLY = '25006'
-/** Before Redis 7, a script's error has words in front. In cluster mode it says MOVED. */
+/** Connections that are not asked after a time-out: the server may only stand still, and refuse new logins afterwards. */
+const SPARED_CONNECTIONS = 3
+
+/**
+ * A former primary keeps its connections, and only a new one leads to its successor. Before Redis 7, a script's error has words in front.
+ * In cluster mode it says MOVED.
+ */
 const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|^MOVED /.test(error.message)
 
 export async function withPg(connectionString: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
@@ -49,7 +53,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
   // closed: the request may only have been slow, and a new login may be refused.
   pool.on('release', (error: Error | undefined) => {
     if (error?.message !== 'Query read timeout') return
-    for (let idle = pool.idleCount; idle > 0; idle--) pool.query('SELECT 1').catch(() => undefined)
+    for (let idle = pool.idleCount; idle > SPARED_CONNECTIONS; idle--) pool.query('SELECT 1').catch(() => undefined)
   })
   return { client: pool, close: () => pool.end() }
 }
@@ -57,7 +61,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('postgres').catch(ifMissing('postgres'))
   if (!found) return undefined
-  const { isFromReplica } = await import('./postgres/client.ts')
+  const { isFromReplica, isReadOnly } = await import('./postgres/client.ts')
   const seconds = timeoutMs / 1000
   const connect = () =>
     found.default(url, {
@@ -94,7 +98,7 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
     const answered = asked.unsafe(text, values).finally(systemRuntime.timer.after(timeoutMs, replace, 'background'))
     answered.then(
       ([answer]) => isFromReplica(answer) && replace(),
-      (error) => error?.code === READ_ONLY && replace(),
+      (error) => isReadOnly(error) && replace(),
     )
     return answered
   }

@@ -166,14 +166,14 @@ async function silentNetwork(to: URL) {
   }
 }
 
-test.skipIf(missing)('I11 after a time-out, pg finds its other silent connections all at once', async () => {
+test.skipIf(missing)('I11 after a time-out, pg finds its other silent connections at once, but for three', async () => {
   const network = await silentNetwork(new URL(serverUrl('postgres')))
   const { client, close } = (await withPg(network.url, 3000)) ?? notInstalled('PostgreSQL', 'pg')
   const pool = client as pg.Pool
-  for (const connection of await Promise.all([1, 2, 3].map(() => pool.connect()))) connection.release()
-  expect(network.silence()).toBe(3)
+  for (const connection of await Promise.all(Array.from({ length: 8 }, () => pool.connect()))) connection.release()
+  expect(network.silence()).toBe(8)
   await expect(askOf(client)('SELECT 1', [])).rejects.toThrow('timeout')
-  await expect.poll(() => pool.totalCount).toBe(0)
+  await expect.poll(() => pool.totalCount).toBe(3)
   await close()
   network.close()
 })
@@ -183,7 +183,7 @@ test.skipIf(missing)(
   async () => {
     const { client, close } = (await withPg(serverUrl('postgres'), 10_000)) ?? notInstalled('PostgreSQL', 'pg')
     const pool = client as pg.Pool
-    const all = await Promise.all([1, 2, 3].map(() => pool.connect()))
+    const all = await Promise.all(Array.from({ length: 8 }, () => pool.connect()))
     for (const connection of all) connection.release()
     const slow = await pool.connect()
     const others = all.filter((connection) => connection !== slow)
@@ -244,8 +244,8 @@ test.skipIf(serverMissing('redis'))('a process with the package redis lives unti
 })
 
 describe.skipIf(missing)('I11 after a failover, a client leaves the former primary', () => {
-  async function demotedPostgres(): Promise<Server> {
-    const server = await startPostgres()
+  async function demotedPostgres(settings?: readonly string[]): Promise<Server> {
+    const server = await startPostgres(settings)
     const { client, close } = (await withPg(server.url, 60_000)) ?? notInstalled('PostgreSQL', 'pg')
     await askOf(client)(postgresTable('by_url'), [])
     const [setting] = await askOf(client)('SHOW data_directory', [])
@@ -271,11 +271,14 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
   test.each([
     ['pg', withPg],
     ['postgres', withPostgres],
+    ['pg, serializable', withPg],
+    ['postgres, serializable', withPostgres],
     ['ioredis', withIoredis],
     ['redis', withNodeRedis],
   ])('%s', async (name, connected) => {
     const isRedis = name.includes('redis')
-    const former = await (isRedis ? startRedis(['--replicaof', '127.0.0.1', '1']) : demotedPostgres())
+    const settings = name.endsWith('serializable') ? ['default_transaction_isolation=serializable'] : []
+    const former = await (isRedis ? startRedis(['--replicaof', '127.0.0.1', '1']) : demotedPostgres(settings))
     onTestFinished(() => former.stop())
     const to = new URL(former.url)
     const network = await silentNetwork(to)

@@ -32,7 +32,7 @@ export async function createPostgresTable(database: Postgres): Promise<CreatedTa
 
 /** A name with its schema has none: no table is called so. */
 const NAMESAKES = `SELECT relnamespace::regnamespace::text || '.' || relname AS name FROM pg_class
-  WHERE relname = $1::text AND relkind IN ('r', 'p') AND oid IS DISTINCT FROM to_regclass($1) ORDER BY 1 LIMIT 5`
+  WHERE relname = $1::text AND relkind IN ('r', 'p') AND relpersistence <> 't' AND oid IS DISTINCT FROM to_regclass($1) ORDER BY 1 LIMIT 5`
 
 /** By default each role looks in a schema of its own name first: two roles may find two tables. */
 async function namesakeFindings(ask: Ask, table: string): Promise<readonly Finding[]> {
@@ -44,7 +44,8 @@ async function namesakeFindings(ask: Ask, table: string): Promise<readonly Findi
       check: 'postgres.schema',
       severity: 'warning',
       found,
-      remedy: 'Find the one that has the records, and give all callers its whole name: ?table=SCHEMA.TABLE',
+      remedy:
+        'Name the schema, ?table=SCHEMA.TABLE: for callers that do the same work, the one that has their records; for another tenant or stage, its own.',
     },
   ]
 }

@@ -210,6 +210,14 @@ function ofDriver(error: unknown): unknown {
   return code === undefined ? (original ?? error) : error
 }
 
+const READ_ONLY = '25006'
+
+/** What a former primary says after a failover. Where all is serializable it refuses sooner, with the code of any unsupported feature. */
+export function isReadOnly(error: unknown): boolean {
+  const { code, routine } = Object(error)
+  return code === READ_ONLY || (code === '0A000' && routine === 'GetSerializableTransactionSnapshot')
+}
+
 /** PgBouncer has one code for all that it says itself, and the clients have none. */
 function stateOf(code: unknown, message: string): string {
   if (code !== undefined && code !== '08P01') return String(code)
@@ -221,7 +229,7 @@ export function failure(thrown: unknown, key?: string): AlonceError {
   if (isAlonceError(thrown)) return thrown
   const cause = ofDriver(thrown)
   const { code: given, message } = cause as { readonly code?: unknown; readonly message?: unknown }
-  const code = stateOf(given, String(message))
+  const code = isReadOnly(cause) ? READ_ONLY : stateOf(given, String(message))
   const lasting = LASTING.find(([states]) => states.test(code))
   if (lasting) return new AlonceError(lasting[1], `PostgreSQL refused the request: ${message}. ${lasting[2]}`, { cause })
   const error = unanswered('PostgreSQL', cause, !(UNDONE.test(code) || UNSENT.test(code)))

@@ -4,7 +4,8 @@ import { LARGE_BODY, type Row, type Seen, unanswered } from '../rows/rows.ts'
 import { type Answer, inTransaction, REPLICA } from './client.ts'
 
 /**
- * The statements that make the table, for a migration. They can be run again.
+ * The statements that make the table, for a migration. They can be run again, but hold up all writes while they wait for a `VACUUM`: so
+ * not at each start.
  *
  * @throws AlonceError `CONFIG_INVALID`
  */
