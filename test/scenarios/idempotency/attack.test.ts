@@ -715,7 +715,7 @@ test.each([undefined, {}, Buffer.from([200])])(
   (id) =>
     withIdempotency({ ...own(), key: 'p1' }, async ({ checkpoint, downstreamKey }) => {
       await expect(checkpoint(`charge-${id}`, () => 1)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
-      expect(await checkpoint('book-undefined_behaviour', () => 1)).toBe(1)
+      await expect(checkpoint(`${id}_charge`, () => 1)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
       expect(() => downstreamKey(`charge_${id}`)).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID' }))
     }),
 )
