@@ -32,19 +32,24 @@ export async function runOrders(scenario: Scenario): Promise<OrdersResult> {
   const { faults, print, accounts, freezeMs } = scenario
   const [first, second, third] = (await startWorkers(scenario, 'orders', 3)) as [Worker, Worker, Worker]
   const booking = Promise.withResolvers<void>()
+  const struck = new Set<Worker>()
   const firstBooking = { delivery: 'batch-1.1', step: /transact/i, nth: 1 }
-  faults.at({ ...firstBooking, side: 'before' }, async () => booking.resolve())
+  faults.at({ ...firstBooking, side: 'before' }, async () => {
+    struck.add(first)
+    booking.resolve()
+  })
   faults.at({ ...firstBooking, side: 'after' }, async () => {
     print('orders      KILLED a worker after it booked an order, before it had the answer')
     first.kill()
     throw new RequestLost('killed')
   })
   faults.at({ delivery: 'batch-2.1', step: /transact/i, nth: 1, side: 'before' }, async () => {
+    struck.add(second)
     print(`orders      FROZEN a worker for ${freezeMs} ms while it sends a booking`)
     await second.freeze(freezeMs)
     print('orders      RESUMED: the booking arrives late')
   })
-  const queue = new Queue(third)
+  const queue = new Queue(third, struck)
   const [one, two] = [messagesOf('batch-1'), messagesOf('batch-2')]
   const firstDelivery = queue.deliver('batch-1', one, first)
   const duplicate = Promise.race([booking.promise, firstDelivery]).then(() => queue.deliver('batch-1-again', one, third))
@@ -61,10 +66,13 @@ export async function runOrders(scenario: Scenario): Promise<OrdersResult> {
 class Queue {
   deliveries = 0
   readonly #retryWorker: Worker
+  readonly #struck: ReadonlySet<Worker>
   readonly #pending: Promise<unknown>[] = []
   readonly #giveUpAt = performance.now() + SCENARIO_TIMEOUT_MS
 
-  constructor(retryWorker: Worker) {
+  /** `struck`: the workers whose fault has begun. */
+  constructor(retryWorker: Worker, struck: ReadonlySet<Worker>) {
+    this.#struck = struck
     this.#retryWorker = retryWorker
   }
 
@@ -76,6 +84,11 @@ class Queue {
   /** Delivers to `worker` first, and then to the retry worker. */
   async deliver(name: string, messages: readonly SQSRecord[], worker: Worker): Promise<void> {
     let left = await this.#deliverOnce(`${name}.1`, messages, worker)
+    // On a busy machine a delivery may fail before the booking, where its fault waits.
+    while (left.length > 0 && worker !== this.#retryWorker && !this.#struck.has(worker) && performance.now() < this.#giveUpAt) {
+      await delay(RETRY_MS)
+      if (!this.#struck.has(worker)) left = await this.#deliverOnce(`${name}.1`, left, worker)
+    }
     for (let attempt = 2; left.length > 0 && performance.now() < this.#giveUpAt; attempt++) {
       await delay(RETRY_MS)
       left = await this.#deliverOnce(`${name}.${attempt}`, left, this.#retryWorker)
