@@ -1,6 +1,7 @@
 import { refuseUnknown, shortText } from '../check.ts'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { exactly } from '../records/time.ts'
+import { systemRuntime } from '../runtime.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import {
   LARGE_BODY,
@@ -64,8 +65,8 @@ const LOOK = `local t = redis.call('TIME') local now = t[1] .. string.format('%0
 local r = redis.call('HMGET', KEYS[1], 'version', 'body', 'purgeAtMs')`
 /** In place of `applied`: nothing was written, and the row is to be fetched by itself. */
 const LARGE = 2
-const ROW = 'return {now, 0, r[1], r[2], r[3]}'
-const SMALL_ROW = `if r[2] and #r[2] > ${LARGE_BODY} then return {now, ${LARGE}} end ${ROW}`
+const ROW = 'return {ARGV[#ARGV], now, 0, r[1], r[2], r[3]}'
+const SMALL_ROW = `if r[2] and #r[2] > ${LARGE_BODY} then return {ARGV[#ARGV], now, ${LARGE}} end ${ROW}`
 // A replica may be behind, and refuses a write even if there is nothing to delete.
 const ON_PRIMARY = `redis.call('HDEL', KEYS[1], '')`
 const LOAD = `${LOOK} ${ON_PRIMARY} ${SMALL_ROW}`
@@ -78,9 +79,7 @@ const SWAP = `${LOOK} local version, next, body, purgeAtMs, untilMs = unpack(ARG
 if (r[1] or '') ~= version or tonumber(now) > tonumber(untilMs) then ${NOT_ON_REPLICA} ${SMALL_ROW} end
 redis.call('HSET', KEYS[1], 'version', next, 'body', body, 'purgeAtMs', purgeAtMs)
 if purgeAtMs == '' then redis.call('PERSIST', KEYS[1]) else redis.call('PEXPIREAT', KEYS[1], purgeAtMs) end
-return {now, 1}`
-
-type Answer = readonly [now: unknown, applied: unknown, version: unknown, body: unknown, purgeAtMs: unknown]
+return {ARGV[#ARGV], now, 1}`
 
 interface Connection {
   /** The client's own, by which applications keep apart. `evaluate` puts it before the key. */
@@ -142,10 +141,14 @@ class HashRows implements Rows {
   }
 
   async #run(script: string, key: string, args: readonly (string | number)[]): Promise<Seen & { readonly applied: boolean }> {
-    const answer = await this.#ask(({ evaluate }) => evaluate(script, this.#prefix + key, args.map(String)))
+    const tag = systemRuntime.random.id()
+    const answer = await this.#ask(({ evaluate }) => evaluate(script, this.#prefix + key, [...args.map(String), tag]))
     if (answer === 'QUEUED')
       throw transactionOpen('client', 'whose DISCARD would drop the record. Give the store a client of its own.')
-    const [now, applied, version, body, purgeAtMs] = answer as Answer
+    // A client may lose count of its answers when a connection breaks within one, and hand each request that of another.
+    if (!Array.isArray(answer) || String(answer[0]) !== tag)
+      throw unanswered('redis', new Error('The client has given the answer to another request'), true)
+    const [, now, applied, version, body, purgeAtMs]: readonly unknown[] = answer
     if (Number(applied) === LARGE) {
       const rest = this.#run(FETCH, key, [])
       for (const watcher of this.#watchers) watcher(rest)

@@ -236,3 +236,15 @@ test.skipIf(missing)('a page without a record asks for no key: in a cluster, ano
   const page = await redisRows({ client: { call }, prefix: 'nothing:' }).list?.({ prefix: '', from: undefined, most: 9 })
   expect(Math.abs(Number(page?.now.latest) - Date.now())).toBeLessThan(60_000)
 })
+
+// As `redis` 4 does after a connection has broken within an answer.
+test.skipIf(missing)('the answer to another request is not believed: it would be another customer’s receipt', async () => {
+  const sendCommand = ([command = '', ...parts]: string[]): Promise<unknown> => admin.call(command, ...parts)
+  const answers: unknown[] = []
+  const shifted = async (parts: string[]): Promise<unknown> => answers[answers.push(await sendCommand(parts)) - 2] ?? answers[0]
+  const rows = redisRows({ client: { sendCommand: shifted }, prefix: 'shifted:' })
+  expect(await rows.swap('ann', undefined, { ...row(1), untilMs: EVER })).toMatchObject({ applied: true })
+  const refused = { code: 'STORE_UNAVAILABLE', maybeApplied: true }
+  await expect(rows.swap('ann', undefined, { ...row(2), untilMs: EVER })).rejects.toMatchObject(refused)
+  await expect(rows.load('bob')).rejects.toMatchObject(refused)
+})
