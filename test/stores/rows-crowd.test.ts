@@ -86,7 +86,7 @@ test.each(['postgres', 'redis'])('I33 a large row of %s that fills the line is n
   let requests = 0
   const onlyFirst = <A>(answer: A) => (requests++ === 0 ? Promise.resolve(answer) : new Promise<A>(() => undefined))
   const query = (_: string, values: unknown[]) => onlyFirst([{ seen: `${world.now} large`, tag: values.at(-1) }])
-  const sendCommand = () => onlyFirst([world.now, 2])
+  const sendCommand = (parts: string[]) => onlyFirst([parts.at(-1), world.now, 2])
   const rows = name === 'redis' ? redisRows({ client: { sendCommand } }) : postgresRows({ client: { query } })
   const store = rowStore(rows, { runtime: world.client() })
   const charge = () => world.run(withIdempotency({ ...UNPROTECTED, store }, () => 'ran').catch(({ code }) => code))
