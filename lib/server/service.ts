@@ -56,7 +56,7 @@ export function serve(
 
 export const bare = (outcome: Outcome): Answer => ({ outcome, body: NO_BODY })
 
-/** What can't be read stays out of the log: a later version might read it there, and apply what was refused. */
+/** What can't be read stays out of the log: there it would stop every member. */
 function execute({ node }: Member, body: Uint8Array, done: Done): void {
   if (readable(() => decodeRequest(body))) node.submit(body, (submitted) => done(answerTo(submitted)))
   else done(bare('unreadable'))

@@ -8,7 +8,7 @@ import type { NodeSettings } from './options.ts'
 import type { Answer } from './outcomes.ts'
 import { lengthPrefixed, unprefixed } from './pieces.ts'
 import type { ApplyMoment, StateMachine } from './ports.ts'
-import { assertVersionKnown, VersionUnknown } from './versions.ts'
+import { assertVersionKnown, CommandUnknown, VersionUnknown } from './versions.ts'
 
 /** The state that every member rebuilds from the log: the state machine's, the time and the group's record. */
 export class ReplicatedState {
@@ -64,6 +64,7 @@ export class ReplicatedState {
     try {
       return { outcome: 'executed', reply: this.#machine.apply(command, moment), index: moment.index, timeMs: moment.timeMs }
     } catch (error) {
+      if (error instanceof CommandUnknown) throw error
       // The command is in the log for good: to stop here would stop every member, and again at each start.
       return { outcome: 'failed', error }
     }

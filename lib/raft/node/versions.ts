@@ -4,6 +4,9 @@ import type { Network, VersionAnswer, VersionQuestion } from './ports.ts'
 /** The version that a new group starts with, whatever its members know: all of them must start with the same state. */
 export const FIRST_VERSION = 1
 
+const UPGRADE =
+  'It has skipped nothing, and its disk is intact. Upgrade this member to the release that the others run, and start it again.'
+
 /** This member runs an older release than the group has agreed on, and stops. Check `code`. */
 export class VersionUnknown extends Error {
   override readonly name = 'VersionUnknown'
@@ -12,12 +15,19 @@ export class VersionUnknown extends Error {
   readonly known: number
 
   constructor(where: string, { needed, known }: { readonly needed: number; readonly known: number }) {
-    super(
-      `${where} version ${needed} of the transitions, and this member knows them up to version ${known}. It has skipped nothing, and ` +
-        'its disk is intact. Upgrade this member to the release that the others run, and start it again.',
-    )
+    super(`${where} version ${needed} of the transitions, and this member knows them up to version ${known}. ${UPGRADE}`)
     this.needed = needed
     this.known = known
+  }
+}
+
+/** The leader has read a command that this member can't read. To skip it would leave the two with different states. */
+export class CommandUnknown extends Error {
+  override readonly name = 'CommandUnknown'
+  readonly code = 'VERSION_UNKNOWN'
+
+  constructor(index: LogIndex) {
+    super(`Entry ${index} of the log has a command that this member can’t read. ${UPGRADE}`)
   }
 }
 

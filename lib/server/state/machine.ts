@@ -1,5 +1,6 @@
 import { readable } from '../../check.ts'
 import type { ApplyMoment, StateMachine } from '../../raft/node/ports.ts'
+import { CommandUnknown } from '../../raft/node/versions.ts'
 import type { OnceRecord, RecordKey } from '../../records/record.ts'
 import { type Random, systemRuntime } from '../../runtime.ts'
 import { decodeRecord, decodeRequest, encodeRecord, encodeReply } from '../../stores/raft/codec.ts'
@@ -91,7 +92,7 @@ export class RecordMachine implements StateMachine {
     const { table, marks } = this.#state
     markTime(marks, timeMs)
     const request = readable(() => decodeRequest(bytes))
-    if (!request) return encodeReply({ refused: 'unreadable' })
+    if (!request) throw new CommandUnknown(index)
     const { command } = request
     const place = table.find(command.key)
     const stored = table.get(place, timeMs)

@@ -4,6 +4,7 @@ import { encodeBatch } from '../../../lib/raft/node/batch.ts'
 import { nodeSettings } from '../../../lib/raft/node/options.ts'
 import { ReplicatedState } from '../../../lib/raft/node/state.ts'
 import { VersionUnknown } from '../../../lib/raft/node/versions.ts'
+import { RecordMachine } from '../../../lib/server/state/machine.ts'
 import { groupOf } from '../group/records.ts'
 import { NotedMachine } from './noted-machine.ts'
 import { bytes, text } from './text.ts'
@@ -68,6 +69,12 @@ describe('the replicated state', () => {
     expect(apply).toThrow(/version 2 .* up to version 1\. It has skipped nothing.*Upgrade this member/)
     expect(given.machine.notes).toEqual([])
     expect(given.state.timeMs).toBe(0)
+  })
+
+  test('a member stops at a command that it can’t read: the leader could, and has applied it', () => {
+    const state = new ReplicatedState(new RecordMachine(), nodeSettings({}), groupOf(1))
+    const entry = encodeBatch({ version: 1, timeMs: 70, commands: [bytes('of a later release')] })
+    expect(() => state.apply(entry, 2 as LogIndex)).toThrow(/Entry 2 .* can’t read\. It has skipped nothing.*Upgrade this member/)
   })
 
   test('a snapshot of an unknown version is refused too', async () => {

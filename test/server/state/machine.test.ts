@@ -2,12 +2,10 @@ import { expect, test } from 'vitest'
 import { DAY_MS } from '../../../lib/records/time.ts'
 import { acquire, begin, complete, Driver, LOCK, ONCE, START_MS } from './driver.ts'
 
-test('R7 what can’t be read or applied is refused, and changes nothing', () => {
+test('R7 what can’t be applied is refused, and changes nothing', () => {
   const driver = new Driver()
   driver.grant(acquire('a'))
   const before = [...driver.machine.snapshot()]
-  expect(driver.apply(new Uint8Array())).toEqual({ refused: 'unreadable' })
-  expect(driver.send(acquire('b', { leaseMs: Number.NaN }))).toEqual({ refused: 'unreadable' })
   expect(driver.send(begin('b', { key: LOCK }))).toEqual({ refused: 'unreadable' })
   expect([...driver.machine.snapshot()]).toEqual(before)
 })
