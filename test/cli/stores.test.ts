@@ -366,6 +366,23 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
+  test.skipIf(serverMissing('postgres'))('PostgreSQL: of two roles that create the table at once, one is refused', async () => {
+    const [table, schemas] = [name(), [name(), name()]]
+    const client = new pg.Client(serverUrl('postgres'))
+    await client.connect()
+    onTestFinished(() => client.end())
+    await client.query(`CREATE SCHEMA ${schemas[0]}; CREATE SCHEMA ${schemas[1]}; SELECT pg_advisory_lock(hashtext('alonce'))`)
+    const options = (schema: string) =>
+      encodeURIComponent(`-c search_path=${schema} -c default_transaction_isolation=serializable`)
+    const url = (schema: string): string => `${serverUrl('postgres')}?table=${table}&options=${options(schema)}`
+    const ended = Promise.all(schemas.map((schema) => type({}, 'table', 'create', '--store', url(schema))))
+    const waiting = "SELECT FROM pg_stat_activity WHERE wait_event = 'advisory' AND position($1 IN query) > 0"
+    await expect.poll(async () => (await client.query(waiting, [table])).rowCount).toBe(2)
+    await client.query('SELECT pg_advisory_unlock_all()')
+    expect((await ended).map(({ status }) => status).sort()).toEqual([0, 2])
+    expect((await client.query('SELECT FROM pg_class WHERE relname = $1', [table])).rowCount).toBe(1)
+  })
+
   test('a quorum whose members are away', async () => {
     const away = 'redis://127.0.0.1:1'
     const { sqlite } = STORES

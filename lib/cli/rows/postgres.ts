@@ -19,24 +19,30 @@ export async function hasPostgresTable({ client, table = 'alonce' }: Postgres): 
 export async function createPostgresTable(database: Postgres): Promise<CreatedTable> {
   const { client, table = 'alonce' } = database
   if (await hasPostgresTable(database)) return { table, created: false }
-  const [namesake] = await namesakeFindings(askOf(client), table).catch((error) => Promise.reject(failure(error)))
-  if (namesake) throw new UsageError(`Nothing was created: ${namesake.found}. ${namesake.remedy}`)
+  // It refuses a name that would need quotes.
+  const migration = postgresTable(table)
   try {
-    // One transaction. Without the lock, of two that make the table at once one fails.
-    await askOf(client)(`SELECT pg_advisory_xact_lock(hashtext('alonce')); ${postgresTable(table)}`, [])
+    // One transaction. Of two that come at once, the second sees the table of the first.
+    await askOf(client)(
+      `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock(hashtext('alonce'));
+      DO $$ BEGIN IF EXISTS (${namesakesOf(`'${table}'`)}) THEN RAISE 'another schema has this table'; END IF; END $$; ${migration}`,
+      [],
+    )
     return { table, created: true }
   } catch (error) {
-    throw failure(error)
+    const [namesake] = await namesakeFindings(askOf(client), table).catch(() => [])
+    throw namesake ? new UsageError(`Nothing was created: ${namesake.found}. ${namesake.remedy}`) : failure(error)
   }
 }
 
 /** A name with its schema has none: no table is called so. */
-const NAMESAKES = `SELECT relnamespace::regnamespace::text || '.' || relname AS name FROM pg_class
-  WHERE relname = $1::text AND relkind IN ('r', 'p') AND relpersistence <> 't' AND oid IS DISTINCT FROM to_regclass($1) ORDER BY 1 LIMIT 5`
+const namesakesOf = (table: string): string => `SELECT relnamespace::regnamespace::text || '.' || relname AS name FROM pg_class
+  WHERE relname = ${table}::text AND relkind IN ('r', 'p') AND relpersistence <> 't' AND oid IS DISTINCT FROM to_regclass(${table})
+  ORDER BY 1 LIMIT 5`
 
 /** By default each role looks in a schema of its own name first: two roles may find two tables. */
 async function namesakeFindings(ask: Ask, table: string): Promise<readonly Finding[]> {
-  const names = (await ask(NAMESAKES, [table])).map(({ name }) => printable(String(name)))
+  const names = (await ask(namesakesOf('$1'), [table])).map(({ name }) => printable(String(name)))
   if (names.length === 0) return []
   const found = `another role may take ${names.join(' or ')} for the table ${table}, and run again what has run here`
   return [
