@@ -1,9 +1,10 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import type { ClientRequest, IncomingMessage } from 'node:http'
-import { type AddressInfo, createServer } from 'node:net'
-import { PassThrough } from 'node:stream'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { PassThrough, pipeline } from 'node:stream'
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { withIdempotency } from '../../lib/index.ts'
 import type { PeerMessage } from '../../lib/raft/node/ports.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { systemClock, systemRuntime } from '../../lib/runtime.ts'
@@ -12,6 +13,7 @@ import type { ServerSettings } from '../../lib/server/options.ts'
 import { headersOf, TO_HEADER } from '../../lib/server/peers/hello.ts'
 import { Outgoing } from '../../lib/server/peers/outgoing.ts'
 import { Transport } from '../../lib/server/peers/transport.ts'
+import { hostAndPort } from '../../lib/stores/raft/endpoint.ts'
 import { groupOf } from '../raft/group/records.ts'
 import { pay } from './cluster.ts'
 import { embedded, patientStore, SECRET } from './running.ts'
@@ -68,6 +70,30 @@ test('a client gets past one member with another secret, and is denied by two', 
   const [odd, leader] = [await embedded({ secret: `${SECRET}-2` }), await leaderOfTwo()]
   expect(await pay(patientStore(`${odd.address},${leader}`, SECRET), 'first')).toBe('first')
   await expect(pay(patientStore(`${odd.address},${leader}`), 'again')).rejects.toMatchObject({ code: 'STORE_DENIED' })
+})
+
+test('a result is sent again after a server of another release has stood in the way', async () => {
+  const { address, store } = await embedded()
+  const open = new Set<Socket>()
+  let refusals = 0
+  const proxy = createServer((near) => {
+    near.on('error', () => undefined)
+    if (refusals-- > 0) return void near.resume().end('HTTP/1.1 426 Upgrade Required\r\ncontent-length: 0\r\n\r\n')
+    open.add(near)
+    pipeline(near, connect(hostAndPort('to', address)), near, () => undefined)
+  }).listen(0, '127.0.0.1')
+  onTestFinished(() => void proxy.close())
+  await once(proxy, 'listening')
+  const onEvent = vi.fn()
+  const far = patientStore(`127.0.0.1:${(proxy.address() as AddressInfo).port}`)
+  await withIdempotency({ store: far, operation: 'charge', key: 'p1', onEvent }, () => {
+    refusals = 1
+    for (const socket of open) socket.destroy()
+    return 'first'
+  })
+  expect(refusals).toBeLessThan(1)
+  expect(onEvent).not.toHaveBeenCalledWith(expect.objectContaining({ event: 'completion-failed' }))
+  expect(await pay(store, 'again')).toBe('first')
 })
 
 test('a client whose calls end before it would ask the others does not stay with a dead machine', async () => {
