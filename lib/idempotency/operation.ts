@@ -183,7 +183,13 @@ const MAX_NAME_CHARS = 128
 
 export function checkedName(name: string, of = 'downstream key'): string {
   // What a template makes of a missing id: all turns of a loop would be one.
-  if (typeof name === 'string' && name && name.length <= MAX_NAME_CHARS && !/undefined|\[object |\uFFFD/.test(name)) return name
+  if (
+    typeof name === 'string' &&
+    name &&
+    name.length <= MAX_NAME_CHARS &&
+    !/undefined|\[object |\uFFFD/.test(name.toWellFormed())
+  )
+    return name
   const message = `A ${of} needs a name of 1 to ${MAX_NAME_CHARS} characters, without "undefined", "[object " or U+FFFD.`
   // Not KEY_INVALID: a client would send another key, and the steps before this one would run again.
   throw new AlonceError('CONFIG_INVALID', message)

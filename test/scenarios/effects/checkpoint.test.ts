@@ -426,19 +426,22 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(ran).toBe(false)
   })
 
-  test.each(['', 'x'.repeat(129), undefined])('the name %j is CONFIG_INVALID, and nothing runs', async (name) => {
-    const s = await stage(backend)
-    let ran = false
-    const call = withIdempotency(options(s.actor()), (operation) =>
-      outcome(
-        operation.checkpoint(name as string, () => {
-          ran = true
-        }),
-      ),
-    )
-    expect(await s.world.run(call)).toMatchObject({ error: { code: 'CONFIG_INVALID' } })
-    expect(ran).toBe(false)
-  })
+  test.each(['', 'x'.repeat(129), undefined, 'cut 🎁'.slice(0, 5)])(
+    'the name %j is CONFIG_INVALID, and nothing runs',
+    async (name) => {
+      const s = await stage(backend)
+      let ran = false
+      const call = withIdempotency(options(s.actor()), (operation) =>
+        outcome(
+          operation.checkpoint(name as string, () => {
+            ran = true
+          }),
+        ),
+      )
+      expect(await s.world.run(call)).toMatchObject({ error: { code: 'CONFIG_INVALID' } })
+      expect(ran).toBe(false)
+    },
+  )
 
   test('a checkpoint of another codec is not run again: RECORD_UNREADABLE', async () => {
     const s = await stage(backend)

@@ -710,7 +710,7 @@ test('the attempt that takes a step gets its value itself: as JSON, a refusal mi
   expect(await withIdempotency({ ...own(), key: 'p1' }, pay)).toBe(true)
 })
 
-test.each([undefined, {}, Buffer.from([200])])(
+test.each([undefined, {}, Buffer.from([200]), '🎁'.slice(0, 1)])(
   'the name of a step or a downstream key that is made of %o is refused: all would be one',
   (id) =>
     withIdempotency({ ...own(), key: 'p1' }, async ({ checkpoint, downstreamKey }) => {
