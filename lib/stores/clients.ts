@@ -55,7 +55,8 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
     if (error?.message !== 'Query read timeout') return
     for (let idle = pool.idleCount; idle > SPARED_CONNECTIONS; idle--) pool.query('SELECT 1').catch(() => undefined)
   })
-  return { client: pool, close: () => pool.end() }
+  let ended: Promise<void> | undefined
+  return { client: pool, close: () => (ended ??= pool.end()) }
 }
 
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {

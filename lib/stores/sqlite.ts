@@ -95,6 +95,7 @@ class FileRows implements SqliteRows {
   readonly #database: SqliteDatabase
   readonly #clock: Clock
   #statements: Statements | undefined
+  #isClosed = false
 
   constructor(database: SqliteDatabase, clock: Clock = systemClock) {
     this.#database = database
@@ -129,7 +130,8 @@ class FileRows implements SqliteRows {
   }
 
   close(): void {
-    this.#database.close()
+    if (!this.#isClosed) this.#database.close()
+    this.#isClosed = true
   }
 
   #look(get: SqliteStatement, key: string): Seen {

@@ -85,6 +85,15 @@ test.skipIf(missing).each([
   await close()
 })
 
+test.skipIf(missing).each([sqlite, postgres, redis])(
+  'a store may be closed twice, as by hand and by await using: %$',
+  async (url) => {
+    const store = await openStore(url())
+    await store.close()
+    await expect(store[Symbol.asyncDispose]()).resolves.toBeUndefined()
+  },
+)
+
 describe.skipIf(missing)('a connection that has gone silent is replaced within one command', () => {
   const TIMEOUT_MS = 1000
   const clients = {
