@@ -82,7 +82,7 @@ export interface RandomSource {
 /**
  * The replicated state machine. It must be deterministic: its state depends only on the commands, their order and their time, so that
  * it is the same on every member and after every replay. Only `apply` may throw: that command has then failed, and must have
- * changed nothing. With `CommandUnknown` it stops the member.
+ * changed nothing. `CommandUnknown` and a lack of memory stop the member.
  */
 export interface StateMachine {
   /** The cluster time advances, never backwards. Called before the commands of each batch. Everything that is due expires now. */

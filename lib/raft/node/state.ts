@@ -4,6 +4,7 @@ import { invariant } from '../core/invariant.ts'
 import { decodeConfChange } from '../core/membership-change.ts'
 import { afterChange, decodeGroup, type GroupRecord } from '../group/record.ts'
 import { decodeBatch } from './batch.ts'
+import { isOutOfMemory } from './memory.ts'
 import type { NodeSettings } from './options.ts'
 import type { Answer } from './outcomes.ts'
 import { lengthPrefixed, unprefixed } from './pieces.ts'
@@ -64,7 +65,7 @@ export class ReplicatedState {
     try {
       return { outcome: 'executed', reply: this.#machine.apply(command, moment), index: moment.index, timeMs: moment.timeMs }
     } catch (error) {
-      if (error instanceof CommandUnknown) throw error
+      if (error instanceof CommandUnknown || isOutOfMemory(error)) throw error
       // The command is in the log for good: to stop here would stop every member, and again at each start.
       return { outcome: 'failed', error }
     }

@@ -1,4 +1,5 @@
 import { readable } from '../../check.ts'
+import { isOutOfMemory } from '../../raft/node/memory.ts'
 import type { ApplyMoment, StateMachine } from '../../raft/node/ports.ts'
 import { CommandUnknown } from '../../raft/node/versions.ts'
 import type { OnceRecord, RecordKey } from '../../records/record.ts'
@@ -91,14 +92,14 @@ export class RecordMachine implements StateMachine {
   apply(bytes: Uint8Array, { timeMs, index }: ApplyMoment): Uint8Array {
     const { table, marks } = this.#state
     markTime(marks, timeMs)
-    const request = readable(() => decodeRequest(bytes))
+    const request = unlessUnfit(() => decodeRequest(bytes))
     if (!request) throw new CommandUnknown(index)
     const { command } = request
     const place = table.find(command.key)
     const stored = table.get(place, timeMs)
     if (command.type === 'once.begin' && !this.#replays.take(index, stored?.length ?? 0))
       return encodeReply({ refused: 'overloaded' })
-    const decision = readable(() => decide(request, stored, { marks, index }))
+    const decision = unlessUnfit(() => decide(request, stored, { marks, index }))
     if (!decision) return encodeReply({ refused: 'unreadable' })
     const { write, reply } = decision
     if (write) {
@@ -131,5 +132,15 @@ export class RecordMachine implements StateMachine {
       }
       next = page.next
     }
+  }
+}
+
+/** Undefined if the bytes are at fault, as they then are on every member. */
+function unlessUnfit<T>(work: () => T): T | undefined {
+  try {
+    return work()
+  } catch (error) {
+    if (isOutOfMemory(error)) throw error
+    return undefined
   }
 }

@@ -1,10 +1,12 @@
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import type { LogIndex } from '../../../lib/raft/core/entry.ts'
 import { encodeBatch } from '../../../lib/raft/node/batch.ts'
 import { nodeSettings } from '../../../lib/raft/node/options.ts'
 import { ReplicatedState } from '../../../lib/raft/node/state.ts'
 import { VersionUnknown } from '../../../lib/raft/node/versions.ts'
 import { RecordMachine } from '../../../lib/server/state/machine.ts'
+import { encodeRequest } from '../../../lib/stores/raft/codec.ts'
+import { begin, requestOf } from '../../server/state/driver.ts'
 import { groupOf } from '../group/records.ts'
 import { NotedMachine } from './noted-machine.ts'
 import { bytes, text } from './text.ts'
@@ -75,6 +77,18 @@ describe('the replicated state', () => {
     const state = new ReplicatedState(new RecordMachine(), nodeSettings({}), groupOf(1))
     const entry = encodeBatch({ version: 1, timeMs: 70, commands: [bytes('of a later release')] })
     expect(() => state.apply(entry, 2 as LogIndex)).toThrow(/Entry 2 .* can’t read\. It has skipped nothing.*Upgrade this member/)
+  })
+
+  test.each([
+    ['a Buffer', Buffer.allocUnsafe],
+    ['a typed array', (bytes: number) => Buffer.from(new Uint8Array(bytes))],
+  ])('a member stops when it gets no memory for %s: the others apply the command', (_, allocate) => {
+    const state = new ReplicatedState(new RecordMachine(), nodeSettings({}), groupOf(1))
+    const entry = encodeBatch({ version: 1, timeMs: 70, commands: [encodeRequest(requestOf(begin('a')))] })
+    // More than any machine has: the error is the runtime's own.
+    vi.spyOn(Buffer, 'allocUnsafe').mockImplementationOnce(() => allocate(2 ** 52))
+    onTestFinished(() => void vi.restoreAllMocks())
+    expect(() => state.apply(entry, 2 as LogIndex)).toThrow(/allocat/)
   })
 
   test('a snapshot of an unknown version is refused too', async () => {
