@@ -102,8 +102,10 @@ export class Reader {
     const head = this.varint()
     const start = this.#take(Math.floor(head / 2))
     const isWide = head % 2 === 1
+    // Before it is decoded: for half a code unit, Node.js 24.21 writes beyond its own buffer.
+    if (head % 4 === 3) throw new RangeError('a text is not Unicode')
     const text = this.#buffer.toString(isWide ? 'utf16le' : undefined, start, this.at)
-    if (isWide ? head % 4 === 1 : !text.includes('\ufffd') || isUtf8(this.#buffer.subarray(start, this.at))) return text
+    if (isWide || !text.includes('\ufffd') || isUtf8(this.#buffer.subarray(start, this.at))) return text
     throw new RangeError('a text is not Unicode')
   }
 

@@ -1,5 +1,5 @@
 import fc from 'fast-check'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import type { Command } from '../../../lib/records/command.ts'
 import { DAY_MS } from '../../../lib/records/time.ts'
 import { decodeRequest, encodeRequest } from '../../../lib/stores/raft/codec.ts'
@@ -64,6 +64,13 @@ test.each<[string, Command]>([
   ['point elsewhere', complete('a', { owner: 'a', count: 1, bytes: 1, sha256: '' } as never)],
 ])('the gate names what is beyond its limits: %s (%#)', (what, sent) => {
   expect(() => passed(sent)).toThrow(what)
+})
+
+test('half a code unit of UTF-16 is refused before Node.js decodes it, which would write beyond its buffer', () => {
+  const bytes = Buffer.of(2 * 3 + 1, 65, 0, 65)
+  const decodes = vi.spyOn(bytes, 'toString')
+  expect(() => decode(text, bytes)).toThrow('not Unicode')
+  expect(decodes).not.toHaveBeenCalled()
 })
 
 test('the largest that the library sends passes', () => {
