@@ -38,7 +38,17 @@ const isDemoted = (error: unknown): boolean => error instanceof Error && /READON
 export async function withPg(connectionString: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('pg').catch(ifMissing('pg'))
   if (!found) return undefined
-  const pool = new found.default.Pool({
+  const { Client, Pool } = found.default
+  // Each new client reads the certificates of the URL. The pool makes it where nobody could catch an error.
+  function FailingLater(config: object): object {
+    try {
+      return new Client(config)
+    } catch (error) {
+      return Object.assign(new Client(), { connect: (done: (error: unknown) => void) => process.nextTick(done, error) })
+    }
+  }
+  const pool = new Pool({
+    Client: FailingLater as never,
     connectionString,
     max: MAX_CONNECTIONS,
     allowExitOnIdle: true,

@@ -94,6 +94,23 @@ test.skipIf(missing).each([sqlite, postgres, redis])(
   },
 )
 
+test.skipIf(missing)(
+  'pg: a certificate that can’t be read for a new connection fails that request, and not the process',
+  async () => {
+    const file = join(folder, 'ca.pem')
+    writeFileSync(file, '')
+    const url = `${serverUrl('postgres')}?sslmode=disable&sslrootcert=${file}`
+    const { client, close } = (await withPg(url, 60_000)) ?? notInstalled('PostgreSQL', 'pg')
+    const twoAtOnce = () => Promise.allSettled([1, 2].map(() => askOf(client)('SELECT 1', [])))
+    await askOf(client)('SELECT 1', [])
+    rmSync(file)
+    expect(await twoAtOnce()).toMatchObject([{ status: 'fulfilled' }, { reason: { code: 'ENOENT' } }])
+    writeFileSync(file, '')
+    expect(await twoAtOnce()).toMatchObject([{ status: 'fulfilled' }, { status: 'fulfilled' }])
+    await close()
+  },
+)
+
 describe.skipIf(missing)('a connection that has gone silent is replaced within one command', () => {
   const TIMEOUT_MS = 1000
   const clients = {
