@@ -264,12 +264,13 @@ export class Lease {
     this.#held.report('renewed', timing.elapsed())
   }
 
-  /** An outage is no reason to give up before the lease's end: back off, and try again. */
+  /** An outage is no reason to give up before the lease's end: back off, and try again, sooner as the end comes near. */
   #postpone(error: unknown, firstSentAtMs: number, timing: Timing): void {
     if (!isAlonceError(error) || error.maybeApplied !== false) this.#unansweredSinceMs = firstSentAtMs
     if (this.isClosed) return
     const { leaseMs, store, report } = this.#held
-    const pauseMs = backOffMs(store.runtime.random, this.#failures++, [FIRST_RETRY_MS, leaseMs / 6])
+    const mostMs = Math.min(leaseMs / 6, FIRST_RETRY_MS + this.leftMs() / 3)
+    const pauseMs = backOffMs(store.runtime.random, this.#failures++, [FIRST_RETRY_MS, mostMs])
     this.#renewAtMs = this.#now().monotonic + pauseMs
     report('renewal-failed', { code: isAlonceError(error) ? error.code : undefined, ...timing.elapsed() })
   }

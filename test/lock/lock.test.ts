@@ -179,6 +179,16 @@ describe('renewal', () => {
     expect(lock.signal.reason).toMatchObject({ reason: 'uncertain' })
   })
 
+  test('L20 leases survive an outage that ends a second before they would', async () => {
+    const { world, store, wire } = setUp()
+    const locks = await Promise.all(Array.from({ length: 20 }, (_, key) => acquireLock({ store, key, leaseMs: 60_000 })))
+    wire.cut('throttle')
+    await world.advance((locks[0]?.remainingMs() ?? 0) - 1000)
+    wire.heal()
+    await world.advance(10_000)
+    expect(locks.filter(({ signal }) => signal.aborted)).toHaveLength(0)
+  })
+
   test('backs off between failures, and keeps to a third of the lease after a success', async () => {
     const { world, store, wire, events, onEvent } = setUp()
     await acquireLock({ store, key: 'k', leaseMs: 30_000, onEvent })
