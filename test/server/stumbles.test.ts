@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { readFileSync, readlinkSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { addressesAt } from '../../lib/server/addresses.ts'
@@ -15,6 +15,16 @@ test('a server that has lost its folder does not overwrite the last good backup'
   const [, kept = file] = /is kept as (\S+)\.\n/.exec((await backup(empty)).err) ?? []
   expect(await backup(empty)).toMatchObject({ status: 0, err: '' })
   expect(readFileSync(kept).equals(good)).toBe(true)
+})
+
+test('a backup does not replace a file that it can’t read: that may be the last good one', async () => {
+  const file = join(newFolder(), 'latest')
+  symlinkSync(file, file) // even root can't open it
+  expect(await alonce(['backup', file, '--store', `raft://${(await embedded()).address}`])).toMatchObject({
+    status: 2,
+    err: expect.stringContaining('ELOOP'),
+  })
+  expect(readlinkSync(file)).toBe(file)
 })
 
 test('a second member: doctor says that it is no reserve, and recover without the secret does not take it for dead', async () => {

@@ -57,7 +57,10 @@ export async function backup(session: Session, file: string): Promise<number> {
 
 /** A server that has lost its folder starts as a new, empty cluster. The next scheduled backup must not destroy the last good one. */
 async function keepIfForeign(file: string, clusterId: string, session: Session): Promise<void> {
-  const older = await checkBackup(file).catch(() => undefined)
+  const older = await checkBackup(file).catch((error: NodeJS.ErrnoException) => {
+    // One that is missing or damaged is no loss. One that can't be read may be good.
+    if (error.syscall !== undefined && error.code !== 'ENOENT') throw error
+  })
   if (!older || older.clusterId === clusterId) return
   const kept = `${file}.${older.clusterId.slice(0, 8)}`
   await rename(file, kept)
