@@ -105,8 +105,10 @@ export class Checkpoints {
   }
 
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
-    const value = await resultOf(fn).catch((error) => {
-      if (this.#claim.call.plan.hold && this.#claim.policyFor(error) === 'hold') this.#unknown.add(name)
+    const value = await resultOf(fn).catch(async (error) => {
+      if (this.#claim.call.plan.hold) {
+        if (this.#claim.policyFor(error) === 'hold') this.#unknown.add(name)
+      } else if (hasRun(error)) await this.#saveNoValue(name)
       throw error
     })
     const kept = await this.#save(name, value)
@@ -130,12 +132,16 @@ export class Checkpoints {
       this.#own.delete(name)
       return stored === text ? undefined : stored
     } catch (error) {
-      if (isAlonceError(error) && error.code.startsWith('RESULT_') && plan.onUnstorable === 'hold')
-        await this.#send(name, NO_VALUE, timing).catch(() => undefined) // `settle` sends it again
+      if (isAlonceError(error) && error.code.startsWith('RESULT_')) await this.#saveNoValue(name)
       if (error instanceof InvariantError || lease.end) throw error
       this.#report('checkpoint-failed', timing, error)
       return undefined
     }
+  }
+
+  async #saveNoValue(name: string): Promise<void> {
+    if (this.#claim.call.plan.onUnstorable === 'hold')
+      await this.#send(name, NO_VALUE, this.#claim.startTiming()).catch(() => undefined) // `settle` sends it again
   }
 
   /** Resolves to the text that the record has now. */

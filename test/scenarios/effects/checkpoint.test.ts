@@ -382,6 +382,19 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(await s.world.run(outcome(next))).toMatchObject(expected)
   })
 
+  test('a step that has returned an Observable is not run again, also where its error is wrapped', async () => {
+    const s = await stage(backend)
+    let refunds = 0
+    const refund = () => ({ refund: ++refunds, pipe: () => undefined, subscribe: () => undefined })
+    const cancel = () =>
+      withIdempotency(options(s.actor()), ({ checkpoint }) =>
+        checkpoint('refund', refund).catch((cause) => Promise.reject(new Error('cancel failed', { cause }))),
+      )
+    await expect(s.world.run(cancel())).rejects.toMatchObject({ cause: { code: 'CONFIG_INVALID' } })
+    await expect(s.world.run(cancel())).rejects.toMatchObject({ cause: { code: 'RECORD_UNREADABLE' } })
+    expect(refunds).toBe(1)
+  })
+
   test('reconcile sees the name of a step whose value could not be stored', async () => {
     const s = await stage(backend)
     const [a, rest] = [s.actor(), work()]
