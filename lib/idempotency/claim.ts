@@ -45,8 +45,13 @@ const PATIENCE_MS = 10_000
 const PAUSE_MS = [100, 2000] as const
 /** How long after its lease a result is still sent. A failover takes a minute or two. */
 const OVERTIME_MS = 900_000
-/** Refusals that may pass: an outage, expired credentials, a permission or a table that is being restored. And those that say so. */
-const PASSING: ReadonlySet<ErrorCode> = /* @__PURE__ */ new Set(['STORE_UNAVAILABLE', 'STORE_DENIED', 'STORE_NOT_FOUND'])
+/** Refusals that may pass, since the store has taken the begin: an outage, credentials, a restore, a failed read. And those that say so. */
+const PASSING: ReadonlySet<ErrorCode> = /* @__PURE__ */ new Set([
+  'STORE_UNAVAILABLE',
+  'STORE_DENIED',
+  'STORE_NOT_FOUND',
+  'STORE_SCHEMA',
+])
 
 const EVENT: { readonly [event in LeaseEvent]: OnceEventName } = {
   renewed: 'extended',

@@ -1,4 +1,13 @@
-import { checkCall, checkOnce, checkWrappable, refuseCallback, refuseFramework, refuseLateCallback, SKIPS } from '../check.ts'
+import {
+  checkCall,
+  checkOnce,
+  checkWrappable,
+  lengthOf,
+  refuseCallback,
+  refuseFramework,
+  refuseLateCallback,
+  SKIPS,
+} from '../check.ts'
 import { runOnce } from '../idempotency/once.ts'
 import { type IdempotencyOptions, planOf } from '../idempotency/options.ts'
 import { findContext } from '../lease/invocation.ts'
@@ -34,9 +43,6 @@ export function makeIdempotent<This, A extends unknown[], R>(
     length: { value: lengthOf(fn), configurable: true },
   })
 }
-
-/** Lambda takes a handler with a third parameter for one that calls back, and refuses it. */
-const lengthOf = ({ length }: { readonly length: number }): number => Math.min(length, 2)
 
 /**
  * Wraps `fn` so that each call runs under the lock that `key` makes of its arguments. Arguments, result and `this` stay as

@@ -127,11 +127,11 @@ test('the defaults', () => {
 })
 
 describe('the wrapped function', () => {
-  test('keeps this, name and arguments, and shows at most two parameters', async () => {
+  test('keeps this, name and arguments, and of an async function shows at most two parameters', async () => {
     class Shop {
       readonly fee = 1
       pay = makeIdempotent(
-        function pay(this: Shop, _id: string, amount: number, _three: number) {
+        async function pay(this: Shop, _id: string, amount: number, _three: number) {
           return this.fee + amount
         },
         { store, operation: 'pay', key: (id) => id },

@@ -101,7 +101,7 @@ export class ServerCall extends Call {
   async pauseAfter(failure: Failure): Promise<void> {
     const { cause, retryAfterMs = 0 } = failure
     const maybeApplied = this.resent
-    if (isAlonceError(cause)) throw new AlonceError(cause.code, cause.message, { maybeApplied, retryAfterMs: cause.retryAfterMs })
+    if (isAlonceError(cause)) throw new AlonceError(cause.code, cause.message, { maybeApplied })
     const error = failureError(this.#server.link.name, failure, maybeApplied)
     const nowMs = this.readClock().monotonic
     this.#failingSinceMs ??= nowMs

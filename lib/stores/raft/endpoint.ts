@@ -84,14 +84,7 @@ export function refusalOf({ name }: Endpoint, { statusCode = 0 }: IncomingMessag
   if (statusCode === 403)
     return new AlonceError('STORE_DENIED', `${name} has no secret, so it serves only those who call it localhost or 127.0.0.1.`)
   if (statusCode === 426)
-    return new AlonceError(
-      'STORE_SCHEMA',
-      `${name} speaks another version of the protocol. Use one release of Alonce for both.`,
-      {
-        // A rollback ends it. So a result is sent again.
-        retryAfterMs: 1000,
-      },
-    )
+    return new AlonceError('STORE_SCHEMA', `${name} speaks another version of the protocol. Use one release of Alonce for both.`)
   if (statusCode >= 500 || statusCode === 408 || statusCode === 429)
     return Object.assign(new Error(`${name} has answered ${statusCode}`), { code: `HTTP_${statusCode}` })
   return new AlonceError('STORE_NOT_FOUND', `${name} is no server of Alonce (HTTP ${statusCode}). Is the port right?`)

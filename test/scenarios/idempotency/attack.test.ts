@@ -132,6 +132,13 @@ describe('callbacks and streams', () => {
     for (const fn of [streaming, ...generators]) expect(() => wrap(fn as never)).toThrow(/CONFIG_INVALID|streams|generator/)
   })
 
+  test('I39 a callback is found where the host gives one only to a function that declares it, as Google’s does', async () => {
+    const handler = (_event: object, _context: object, _callback?: () => void) => expect.unreachable()
+    const calls = [makeIdempotent(handler, { ...own(), key: () => 'p1' }), makeLocked(handler, { store: own().store, key: 'a' })]
+    for (const call of calls)
+      await expect(call.length > 2 ? call(p1, {}, () => undefined) : call(p1, {})).rejects.toThrow(/callback/)
+  })
+
   test('I39 a handler with a callback is found at its first call, and does not run', async () => {
     const handler = vi.fn((_event: object, _context: object, _callback: unknown) => undefined)
     Object.defineProperty(handler, 'length', { value: 3 })
@@ -405,7 +412,7 @@ describe.each(places)('$name on $on', ({ name, backend, wrap }) => {
 
 describe.each(backends)('on $name', (backend) => {
   /** The actor's store, which refuses completions until `untilMs` of true time. */
-  function refusing(actor: Actor, code: 'STORE_DENIED' | 'STORE_UNAVAILABLE' | 'STORE_NOT_FOUND', untilMs: number): Store {
+  function refusing(actor: Actor, code: AlonceError['code'], untilMs: number): Store {
     return {
       ...actor.store,
       execute: async (command, given) => {
@@ -415,7 +422,7 @@ describe.each(backends)('on $name', (backend) => {
     }
   }
 
-  test.each(['STORE_DENIED', 'STORE_UNAVAILABLE', 'STORE_NOT_FOUND'] as const)(
+  test.each(['STORE_DENIED', 'STORE_UNAVAILABLE', 'STORE_NOT_FOUND', 'STORE_SCHEMA'] as const)(
     'I40 a completion that meets %s is sent until the lease ends; its caller does not wait for that',
     async (code) => {
       const s = await stage(backend)
