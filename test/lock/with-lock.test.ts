@@ -226,7 +226,7 @@ describe('makeLocked', () => {
     [0, () => 1],
     [1, (_a: unknown) => 1],
     [2, (_a: unknown, _b: unknown) => 1],
-    [2, (_a: unknown, _b: unknown, _c: unknown) => 1],
+    [2, async (_a: unknown, _b: unknown, _c: unknown) => 1],
   ])('shows %i parameters, so that Lambda takes no handler for one that calls back', (length, fn) => {
     expect(makeLocked(fn as () => number, { store: memoryStore(), key: 'k' })).toHaveLength(length)
   })
