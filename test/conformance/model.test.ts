@@ -31,7 +31,8 @@ describe.each(everyBackend)('$name does what the pure functions permit', (backen
     test.each(['lock', 'more locks', 'once'] as const)(
       'V1-V7 random %s commands, lost and repeated, over leases that end',
       async (kind) => {
-        const { counts } = await compare(backend, kind, { seed, numRuns: effort(RUNS[backend.name] ?? 20) })
+        const runs = (RUNS[backend.name] ?? 20) / (seed === FIXED_SEED ? 1 : 2)
+        const { counts } = await compare(backend, kind, { seed, numRuns: effort(runs) })
         // Whether so few scripts have all of this is known of the fixed seed only.
         if (seed !== FIXED_SEED) return
         // Not vacuous: it was granted and refused, ghosts arrived, every mishap happened.

@@ -9,18 +9,19 @@ const root = join(import.meta.dirname, '../..')
 test.each([
   ['the compiler', 'tsc', ['--noEmit']],
   ['the compiler, of infra/', 'tsc', ['--noEmit', '-p', 'infra']],
-  ['the linter and formatter', 'biome', ['check', '--error-on-warnings', '.']],
   ['the search for what nobody uses', 'knip', []],
 ] as const)('%s has nothing to say', async (_what, tool, args) => {
   expect(await complaints(tool, args)).toBe('')
 })
 
-test('the linter catches a promise that nobody waits for', async () => {
+// In one run: each reads the types of the whole project.
+test('the linter and formatter has nothing to say, but of a planted promise that nobody waits for', async () => {
   const folder = mkdtempSync(join(root, 'test/package/planted-'))
   try {
     const file = join(folder, 'floating.ts')
     writeFileSync(file, 'export async function f(): Promise<void> {}\n\nexport function g(): void {\n  f()\n}\n')
-    expect(await complaints('biome', ['lint', file])).toContain('noFloatingPromises')
+    const said = await complaints('biome', ['check', '--error-on-warnings', '--reporter=github', '.'])
+    expect(said.match(/^::.*/gm)).toEqual([expect.stringMatching(/noFloatingPromises.*floating\.ts/)])
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
