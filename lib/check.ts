@@ -155,12 +155,6 @@ export function refuseCallback(fn: { readonly length: number }, args: readonly u
   if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
-/**
- * Hosts take a handler with a third parameter for one that calls back, and Lambda refuses it. One that is not async may well call back:
- * it must get its callback, by which `refuseCallback` knows it.
- */
-export const lengthOf = (fn: { readonly length: number }): number => (isAsyncFunction(fn) ? Math.min(fn.length, 2) : fn.length)
-
 const CALLS_BACK = 'takes a callback. Wrap a function that returns a promise instead.'
 
 /**

@@ -48,6 +48,9 @@ function ownFile(session: Session): string {
   return url
 }
 
+/** It may have been lost after the command's end, and a status other than the command's would have a finished job run again. */
+const LOST_UNSEEN = 'The lock was lost since its last renewal. Another command may have run beside this one.'
+
 /** @returns the lock, or the exit status if it was not acquired. A signal ends the wait. */
 async function acquire(session: Session, store: Store, { lock: lockName, options }: Job): Promise<Lock | number> {
   const key = lockParts(lockNameOf(lockName))
@@ -68,8 +71,10 @@ async function acquire(session: Session, store: Store, { lock: lockName, options
       fair,
       label,
       signal: stop.signal,
-      // This command prints its own messages.
-      onEvent: () => undefined,
+      // This command prints its own messages. Of a loss that only the release finds, the event is all that tells.
+      onEvent: ({ event, requests }) => {
+        if (event === 'lost' && requests !== undefined) session.note(LOST_UNSEEN)
+      },
     })
     if (stopped === undefined) return lock
     await lock.release()

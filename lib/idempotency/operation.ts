@@ -190,7 +190,7 @@ export function checkedName(name: string, of = 'downstream key'): string {
     !/undefined|\[object |\uFFFD/.test(name.toWellFormed())
   )
     return name
-  const message = `A ${of} needs a name of 1 to ${MAX_NAME_CHARS} characters, without "undefined", "[object " or U+FFFD.`
+  const message = `A ${of} needs a name of 1 to ${MAX_NAME_CHARS} characters, without "undefined", "[object ", U+FFFD or half an emoji.`
   // Not KEY_INVALID: a client would send another key, and the steps before this one would run again.
   throw new AlonceError('CONFIG_INVALID', message)
 }

@@ -1,13 +1,5 @@
-import {
-  checkCall,
-  checkOnce,
-  checkWrappable,
-  lengthOf,
-  refuseCallback,
-  refuseFramework,
-  refuseLateCallback,
-  SKIPS,
-} from '../check.ts'
+import { isAsyncFunction } from 'node:util/types'
+import { checkCall, checkOnce, checkWrappable, refuseCallback, refuseFramework, refuseLateCallback, SKIPS } from '../check.ts'
 import { runOnce } from '../idempotency/once.ts'
 import { type IdempotencyOptions, planOf } from '../idempotency/options.ts'
 import { findContext } from '../lease/invocation.ts'
@@ -38,9 +30,22 @@ export function makeIdempotent<This, A extends unknown[], R>(
     refuseCallback(fn, args)
     return runOnce(plan, { args }, () => refuseLateCallback(fn.apply(this, args), args))
   }
-  return Object.defineProperties(idempotent, {
+  return standingFor(fn, idempotent)
+}
+
+/** Set on our wrappers, which are async whatever they wrap. */
+const WRAPPER = Symbol.for('alonce.wrapper')
+
+/**
+ * Hosts take a handler with a third parameter for one that calls back, and Lambda refuses it. One that is not async may well call back:
+ * it must get its callback, by which `refuseCallback` knows it.
+ */
+function standingFor<Wrapper>(fn: { readonly name: string; readonly length: number }, wrapper: Wrapper): Wrapper {
+  const length = isAsyncFunction(fn) && !(WRAPPER in fn) ? Math.min(fn.length, 2) : fn.length
+  return Object.defineProperties(wrapper, {
     name: { value: fn.name, configurable: true },
-    length: { value: lengthOf(fn), configurable: true },
+    length: { value: length, configurable: true },
+    [WRAPPER]: { value: true },
   })
 }
 
@@ -80,8 +85,6 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
     const entered = await enter(settingsFor(args[0], settings), part, findContext(args))
     return runUnder(entered, () => refuseLateCallback(fn.apply(this, args), args))
   }
-  Object.defineProperty(locked, 'name', { value: fn.name, configurable: true })
-  Object.defineProperty(locked, 'length', { value: lengthOf(fn), configurable: true })
   if (settings.onHeld === 'skip' || SKIPS in fn) Object.defineProperty(locked, SKIPS, { value: true })
-  return locked
+  return standingFor(fn, locked)
 }

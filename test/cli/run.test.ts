@@ -156,6 +156,15 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect({ status, err }).toEqual({ status: 5, err: expect.stringContaining('The command was stopped.') })
   })
 
+  test('L1 a break that only the release finds is told, and the status stays that of the command', async () => {
+    const cli = await newCli()
+    const running = cli.start('run', 'job', '--', 'sh', '-c', 'trap "exit 7" TERM; echo up; sleep 60 & wait')
+    await running.prints(/up/)
+    expect((await cli.run('break', 'job', '--reason', 'test', '--yes')).status).toBe(0)
+    running.signal('SIGTERM')
+    expect(await running.ended()).toMatchObject({ status: 7, err: expect.stringContaining('was lost since its last renewal') })
+  })
+
   test('it keeps the lock for what the command has left running, and through Ctrl-Z', async () => {
     const cli = await newCli()
     const command = '(while kill -0 $$ 2>/dev/null; do sleep 0.05; done; echo left; sleep 60) & exit 7'

@@ -119,6 +119,8 @@ export async function answerEarly(request: MiddyRequest, value: unknown): Promis
   await cleanUpPowertools(request)
   // Not by returning it: `undefined` is an answer too.
   request.earlyResponse = value
+  // middy 4 and 5 know only this way, and would run the handler. Later ones put `earlyResponse` in its place.
+  request.response = value ?? null
 }
 
 const POWERTOOLS = /* @__PURE__ */ ['tracer', 'metrics', 'logger', 'idempotency'].map((name) => `powertools-for-aws.${name}`)

@@ -237,6 +237,7 @@ interface SdkCommand {
 interface SdkClient extends CommandSender {
   readonly middlewareStack: MiddlewareStack
   readonly config: {
+    credentials(options: { readonly forceRefresh: true }): Promise<unknown>
     readonly requestHandler: HttpHandler & { handle(request: unknown, options: object): Promise<HandlerResult> }
   }
 }
@@ -281,7 +282,11 @@ function ownClient(config: DynamoDBClientConfig): Client {
   client.middlewareStack.add(noting, INNERMOST)
   const transport: Transport = (command, log) => {
     ;(command as SdkCommand).input[LOG] = log
-    return client.send(command)
+    return client.send(command).catch(async (error) => {
+      // The SDK tells their end by this machine's clock, which may be behind.
+      if (/^ExpiredToken/.test(error?.name)) await client.config.credentials({ forceRefresh: true }).catch(() => undefined)
+      throw error
+    })
   }
   return { transport, connections: new Connections(requestHandler) }
 }

@@ -134,8 +134,9 @@ async function marshaller(): Promise<Marshall> {
   try {
     const { marshall } = await import('@aws-sdk/util-dynamodb')
     return (values) => marshall(values, { removeUndefinedValues: true })
-  } catch {
-    throw configInvalid('items', 'needs the package @aws-sdk/lib-dynamodb: npm install @aws-sdk/lib-dynamodb')
+  } catch (cause) {
+    const message = 'The package @aws-sdk/lib-dynamodb could not be loaded. If it is missing: npm install @aws-sdk/lib-dynamodb'
+    throw new AlonceError('CONFIG_INVALID', message, { option: 'items', cause })
   }
 }
 

@@ -133,8 +133,11 @@ describe('callbacks and streams', () => {
   })
 
   test('I39 a callback is found where the host gives one only to a function that declares it, as Google’s does', async () => {
-    const handler = (_event: object, _context: object, _callback?: () => void) => expect.unreachable()
-    const calls = [makeIdempotent(handler, { ...own(), key: () => 'p1' }), makeLocked(handler, { store: own().store, key: 'a' })]
+    type Handler = (event: object, context: object, callback?: () => void) => unknown
+    const handler: Handler = (_event, _context, _callback) => expect.unreachable()
+    const once = (fn: Handler) => makeIdempotent(fn, { ...own(), key: () => 'p1' })
+    const alone = (fn: Handler) => makeLocked(fn, { store: own().store, key: 'a' })
+    const calls = [once(handler), alone(handler), once(alone(handler)), alone(once(handler))]
     for (const call of calls)
       await expect(call.length > 2 ? call(p1, {}, () => undefined) : call(p1, {})).rejects.toThrow(/callback/)
   })

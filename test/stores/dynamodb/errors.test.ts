@@ -78,6 +78,23 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_DENIED' })
   })
 
+  test('L3 credentials that have expired are fetched anew, although they are still good by our slow clock', async () => {
+    let issued = 0
+    const expiration = new Date(Date.now() + 3_600_000)
+    const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret', expiration })
+    const handle = async (request: { headers: { authorization: string } }) => {
+      const isOld = request.headers.authorization.includes('Credential=key1/')
+      const answer = Buffer.from(JSON.stringify(isOld ? coral('ExpiredTokenException', 'old') : {}))
+      const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
+      return { response: { statusCode: isOld ? 400 : 200, headers, body: answer } }
+    }
+    const clientConfig = localConfig({ credentials, requestHandler: { handle } as never })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig })
+    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    expect(await store.read(key)).toBeUndefined()
+    expect(issued).toBe(2)
+  })
+
   test('no region: the option is named', async () => {
     const store = dynamodbStore({
       tableName: 'alonce',
