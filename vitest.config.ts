@@ -1,21 +1,42 @@
-import { defineConfig } from 'vitest/config'
+import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { PATIENCE_MS, TIMEOUT_MS } from './test/support/patience.ts'
 import { standardDecorators } from './test/support/standard-decorators.ts'
 
-export default defineConfig({
+/**
+ * These files follow each other in one process, which saves loading and warming up Alonce, the AWS SDK and PGlite for each. So they put
+ * back whatever they change in it, and mock no module.
+ */
+const SHARING = [
+  'test/{conformance,idempotency,lease,lock,middleware,records,scenarios,simulation}/**/*.test.ts',
+  'test/raft/{core,group,node}/**/*.test.ts',
+  'test/stores/{dynamodb,postgres}/**/*.test.ts',
+]
+
+const project = (test: NonNullable<TestProjectInlineConfiguration['test']>): TestProjectInlineConfiguration => ({
+  // The servers of `globalSetup` start once, for both.
+  extends: false,
   plugins: [standardDecorators],
   resolve: { conditions: ['@alonce/source'] },
   ssr: { resolve: { conditions: ['@alonce/source'] } },
   test: {
     fsModuleCache: true,
-    include: ['test/**/*.test.ts'],
     testTimeout: TIMEOUT_MS,
     hookTimeout: TIMEOUT_MS,
     expect: { poll: { timeout: PATIENCE_MS } },
-    // On two cores a third worker pays: many tests wait for processes and leases.
-    maxWorkers: 3,
     // Those that run at once wait for leases, not for the processor.
     maxConcurrency: 10,
+    ...test,
+  },
+})
+
+export default defineConfig({
+  test: {
+    // On two cores a third worker pays: many tests wait for processes and leases.
+    maxWorkers: 3,
     globalSetup: ['test/support/dynamodb-setup.ts', 'test/support/servers-setup.ts'],
+    projects: [
+      project({ name: 'alone', include: ['test/**/*.test.ts'], exclude: [...SHARING, '**/node_modules/**'] }),
+      project({ name: 'sharing', include: SHARING, isolate: false }),
+    ],
   },
 })
