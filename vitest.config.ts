@@ -1,4 +1,4 @@
-import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
+import { defineConfig } from 'vitest/config'
 import { PATIENCE_MS, TIMEOUT_MS } from './test/support/patience.ts'
 import { standardDecorators } from './test/support/standard-decorators.ts'
 
@@ -12,9 +12,7 @@ const SHARING = [
   'test/stores/{dynamodb,postgres}/**/*.test.ts',
 ]
 
-const project = (test: NonNullable<TestProjectInlineConfiguration['test']>): TestProjectInlineConfiguration => ({
-  // The servers of `globalSetup` start once, for both.
-  extends: false,
+export default defineConfig({
   plugins: [standardDecorators],
   resolve: { conditions: ['@alonce/source'] },
   ssr: { resolve: { conditions: ['@alonce/source'] } },
@@ -23,20 +21,14 @@ const project = (test: NonNullable<TestProjectInlineConfiguration['test']>): Tes
     testTimeout: TIMEOUT_MS,
     hookTimeout: TIMEOUT_MS,
     expect: { poll: { timeout: PATIENCE_MS } },
-    // Those that run at once wait for leases, not for the processor.
-    maxConcurrency: 10,
-    ...test,
-  },
-})
-
-export default defineConfig({
-  test: {
     // On two cores a third worker pays: many tests wait for processes and leases.
     maxWorkers: 3,
+    // Those that run at once wait for leases, not for the processor.
+    maxConcurrency: 10,
     globalSetup: ['test/support/dynamodb-setup.ts', 'test/support/servers-setup.ts'],
     projects: [
-      project({ name: 'alone', include: ['test/**/*.test.ts'], exclude: [...SHARING, '**/node_modules/**'] }),
-      project({ name: 'sharing', include: SHARING, isolate: false }),
+      { test: { name: 'alone', include: ['test/**/*.test.ts'], exclude: [...SHARING, '**/node_modules/**'] } },
+      { test: { name: 'sharing', include: SHARING, isolate: false } },
     ],
   },
 })
