@@ -14,6 +14,8 @@ const MAX_CHECKPOINTS = 32
 const MAX_CHECKPOINT_BYTES = 262_144
 /** In place of a value that can't be stored. No codec has this name, so reading it fails. */
 const NO_VALUE = '?:'
+/** In place of the value of a step that has left work for later, as an Observable does: that may have begun, or never will. */
+const NO_OUTCOME = '!:'
 
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
@@ -108,7 +110,7 @@ export class Checkpoints {
     const value = await resultOf(fn).catch(async (error) => {
       if (this.#claim.call.plan.hold) {
         if (this.#claim.policyFor(error) === 'hold') this.#unknown.add(name)
-      } else if (hasRun(error)) await this.#saveNoValue(name)
+      } else if (hasRun(error)) await this.#saveInstead(name, NO_OUTCOME)
       throw error
     })
     const kept = await this.#save(name, value)
@@ -132,16 +134,16 @@ export class Checkpoints {
       this.#own.delete(name)
       return stored === text ? undefined : stored
     } catch (error) {
-      if (isAlonceError(error) && error.code.startsWith('RESULT_')) await this.#saveNoValue(name)
+      if (isAlonceError(error) && error.code.startsWith('RESULT_')) await this.#saveInstead(name, NO_VALUE)
       if (error instanceof InvariantError || lease.end) throw error
       this.#report('checkpoint-failed', timing, error)
       return undefined
     }
   }
 
-  async #saveNoValue(name: string): Promise<void> {
+  async #saveInstead(name: string, note: string): Promise<void> {
     if (this.#claim.call.plan.onUnstorable === 'hold')
-      await this.#send(name, NO_VALUE, this.#claim.startTiming()).catch(() => undefined) // `settle` sends it again
+      await this.#send(name, note, this.#claim.startTiming()).catch(() => undefined) // `settle` sends it again
   }
 
   /** Resolves to the text that the record has now. */
@@ -165,6 +167,7 @@ export class Checkpoints {
 
   async #decode(text: string): Promise<unknown> {
     const { plan, key } = this.#claim.call
+    if (text === NO_OUTCOME) throw noOutcome(key)
     const recalled = await recall(storedOf(text), plan.codec, key).catch((cause: unknown) => {
       const message = 'The step has run, but its value could not be stored, or needs another codec. It will not run again.'
       throw new AlonceError('RECORD_UNREADABLE', message, { key, cause })
@@ -193,6 +196,13 @@ const tooMany = (): AlonceError =>
   new AlonceError('CONFIG_INVALID', `An operation may have at most ${MAX_CHECKPOINTS} checkpoints. Take one for several steps.`, {
     option: 'checkpoint',
   })
+
+const noOutcome = (key: string): AlonceError =>
+  new AlonceError(
+    'CONFIG_INVALID',
+    'The step was refused for what it returned, and may or may not have had its effect. Find out, then use alonce settle or forget.',
+    { key },
+  )
 
 const withinItself = (name: string): AlonceError =>
   new AlonceError(

@@ -33,19 +33,21 @@ export function makeIdempotent<This, A extends unknown[], R>(
   return standingFor(fn, idempotent)
 }
 
-/** Set on our wrappers, which are async whatever they wrap. */
-const WRAPPER = Symbol.for('alonce.wrapper')
-
 /**
- * Hosts take a handler with a third parameter for one that calls back, and Lambda refuses it. One that is not async may well call back:
- * it must get its callback, by which `refuseCallback` knows it.
+ * Hosts tell a function that calls back by its parameters, or by its not being async. One that is not async shows both as they are: so it
+ * gets its callback, by which `refuseCallback` knows it. An async one shows two parameters at most, for Lambda would refuse a third.
  */
-function standingFor<Wrapper>(fn: { readonly name: string; readonly length: number }, wrapper: Wrapper): Wrapper {
-  const length = isAsyncFunction(fn) && !(WRAPPER in fn) ? Math.min(fn.length, 2) : fn.length
-  return Object.defineProperties(wrapper, {
+function standingFor<This, A extends unknown[], R>(
+  fn: (this: This, ...args: A) => unknown,
+  wrapper: (this: This, ...args: A) => R,
+): typeof wrapper {
+  function plain(this: This, ...args: A): R {
+    return wrapper.apply(this, args)
+  }
+  const isAsync = isAsyncFunction(fn)
+  return Object.defineProperties(isAsync ? wrapper : plain, {
     name: { value: fn.name, configurable: true },
-    length: { value: length, configurable: true },
-    [WRAPPER]: { value: true },
+    length: { value: isAsync ? Math.min(fn.length, 2) : fn.length, configurable: true },
   })
 }
 
@@ -85,6 +87,6 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
     const entered = await enter(settingsFor(args[0], settings), part, findContext(args))
     return runUnder(entered, () => refuseLateCallback(fn.apply(this, args), args))
   }
-  if (settings.onHeld === 'skip' || SKIPS in fn) Object.defineProperty(locked, SKIPS, { value: true })
-  return standingFor(fn, locked)
+  const wrapped = standingFor(fn, locked)
+  return settings.onHeld === 'skip' || SKIPS in fn ? Object.defineProperty(wrapped, SKIPS, { value: true }) : wrapped
 }

@@ -391,7 +391,9 @@ describe.each(backends)('recovery points on $name', (backend) => {
         checkpoint('refund', refund).catch((cause) => Promise.reject(new Error('cancel failed', { cause }))),
       )
     await expect(s.world.run(cancel())).rejects.toMatchObject({ cause: { code: 'CONFIG_INVALID' } })
-    await expect(s.world.run(cancel())).rejects.toMatchObject({ cause: { code: 'RECORD_UNREADABLE' } })
+    // Not RECORD_UNREADABLE, which may be caught because the step is done: a cold Observable has done nothing.
+    const unknown = { code: 'CONFIG_INVALID', message: expect.stringContaining('may or may not') }
+    await expect(s.world.run(cancel())).rejects.toMatchObject({ cause: unknown })
     expect(refunds).toBe(1)
   })
 

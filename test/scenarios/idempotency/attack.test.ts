@@ -142,6 +142,19 @@ describe('callbacks and streams', () => {
       await expect(call.length > 2 ? call(p1, {}, () => undefined) : call(p1, {})).rejects.toThrow(/callback/)
   })
 
+  test('I39 a callback is found where the host gives one only to a function that is not async, as the library async does', async () => {
+    type Worker = (event: object, done?: () => void) => unknown
+    const work = (worker: Worker) => (worker.constructor.name === 'AsyncFunction' ? worker(p1) : worker(p1, () => undefined))
+    const once = (fn: Worker) => makeIdempotent(fn, { ...own(), key: () => 'p1' })
+    const alone = (fn: Worker) => makeLocked(fn, { store: own().store, key: 'a' })
+    const callsBack = vi.fn((_event: object, _done?: () => void) => undefined)
+    for (const wrap of [once, alone, (fn: Worker) => once(alone(fn))]) {
+      await expect(work(wrap((event, done) => callsBack(event, done)))).rejects.toThrow(/callback/)
+      expect(await work(wrap(async (...args) => args.length))).toBe(1)
+    }
+    expect(callsBack).not.toHaveBeenCalled()
+  })
+
   test('I39 a handler with a callback is found at its first call, and does not run', async () => {
     const handler = vi.fn((_event: object, _context: object, _callback: unknown) => undefined)
     Object.defineProperty(handler, 'length', { value: 3 })
