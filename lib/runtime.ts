@@ -71,27 +71,22 @@ let loaded: typeof import('node:crypto') | undefined
 /** In 43 characters that are safe in any key. */
 export const sha256 = (data: string | Uint8Array): string => crypto().hash('sha256', data, 'base64url')
 
-const ID_BYTES = 15
-/** Of an id as text. */
+/** 120 bits. */
 const ID_CHARS = 20
-const POOLED_IDS = 64
-const MAX_POOL_MS = 1000
-/** Text for the next ids: each request for random bytes takes ten microseconds and more, however few they are. */
-let pool = ''
-let pooledAtMs = 0
+const MAX_SEED_MS = 1000
+/** Each request for random bytes takes ten microseconds and more, however few they are: so one serves many ids. */
+let seed = ''
+let seededAtMs = Number.NEGATIVE_INFINITY
+let drawn = 0
 
-/** The pool does not last, so that the copies of a process that a snapshot was made of do not draw the same ids. */
+/** Copies of a process that a snapshot was made of have the same random bytes to come. Their clocks tell them apart. */
 function nextId(): string {
   const now = Date.now()
-  if (pool === '' || Math.abs(now - pooledAtMs) > MAX_POOL_MS) {
-    pool = crypto()
-      .randomBytes(ID_BYTES * POOLED_IDS)
-      .toString('base64url')
-    pooledAtMs = now
+  if (Math.abs(now - seededAtMs) > MAX_SEED_MS) {
+    seed = crypto().randomBytes(32).toString('hex')
+    seededAtMs = now
   }
-  const id = pool.slice(0, ID_CHARS)
-  pool = pool.slice(ID_CHARS)
-  return id
+  return sha256(`${seed} ${drawn++} ${now} ${performance.now()}`).slice(0, ID_CHARS)
 }
 
 const systemRandom: Random = {

@@ -1,3 +1,5 @@
+import { randomBytes } from 'node:crypto'
+import { EventEmitter, once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -6,6 +8,7 @@ import { Redis } from 'ioredis'
 import pg from 'pg'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { AlonceError, acquireLock, makeIdempotent, releaseAll, withIdempotency, withLock } from '../../lib/index.ts'
+import { sleep } from '../../lib/runtime.ts'
 import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
 import { quorumRows, quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows } from '../../lib/stores/redis.ts'
@@ -90,6 +93,74 @@ describe('members that fail', () => {
     await expect(refused).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false })
   })
 
+  /** Three members in virtual time, as one site sees them. `lagMs`: how long a member takes for a body of that length. */
+  function site(lagMs: (member: number, chars: number) => number, change = (rows: Rows, _member: number) => rows) {
+    const world = new World()
+    const runtime = world.client()
+    const members = ['a', 'b', 'c'].map((name, index): Rows => {
+      const rows = change(new MemoryRows(() => world.now, name), index)
+      return {
+        name,
+        load: (key) => sleep(runtime.timer, lagMs(index, 0)).then(() => rows.load(key)),
+        swap: async (key, version, next) => {
+          const ms = lagMs(index, next.body.length)
+          await sleep(runtime.timer, Math.min(ms, 1000))
+          // As the clients of `openStore` do.
+          if (ms > 1000) throw unanswered(name, new Error('timeout'), true)
+          return rows.swap(key, version, next)
+        },
+      }
+    })
+    return { world, store: quorumStore(members, { runtime }) }
+  }
+
+  test('I40 a member whose row stays locked says no at once: the one that is far away is heard all the same', async () => {
+    const locked = (rows: Rows): Rows => ({
+      name: rows.name,
+      load: (key) => rows.load(key),
+      swap: async (key) => ({ ...(await rows.load(key)), applied: false }),
+    })
+    const { world, store } = site(
+      (member) => (member === 2 ? 150 : 1),
+      (rows, member) => (member === 0 ? locked(rows) : rows),
+    )
+    const charge = vi.fn(() => 'receipt')
+    const pay = () => world.run(withIdempotency({ store, operation: 'charge', key: 'p1' }, charge))
+    expect(await pay()).toBe('receipt')
+    await world.advance(120_000)
+    expect(await pay()).toBe('receipt')
+    expect(charge).toHaveBeenCalledOnce()
+  })
+
+  test.each([
+    [350_000, 'replayed'],
+    [2_000_000, 'RESULT_TOO_LARGE'],
+  ])(
+    'I40 with two members behind a line of 8 Mbit/s, a result of %i bytes is %s, and nothing runs again',
+    async (bytes, told) => {
+      const sending = new EventEmitter()
+      const { world, store } = site((member, chars) => {
+        sending.emit('request')
+        return member === 0 ? 1 : 80 + chars / 1000
+      })
+      const charge = vi.fn(() => {
+        // The result is compressed in real time: virtual time waits for the next request.
+        void world.track(once(sending, 'request'))
+        return randomBytes(bytes).toString('base64')
+      })
+      const pay = () => world.run(withIdempotency({ store, operation: 'charge', key: 'p1' }, charge))
+      const first = await pay()
+      await world.advance(120_000)
+      expect(
+        await pay().then(
+          (again) => again === first && 'replayed',
+          (error) => error.code,
+        ),
+      ).toBe(told)
+      expect(charge).toHaveBeenCalledOnce()
+    },
+  )
+
   test('a member that hangs costs no time-out', async () => {
     const [a, b] = three() as [MemoryRows, MemoryRows]
     const never = () => new Promise<never>(() => undefined)
@@ -157,7 +228,8 @@ describe('the port', () => {
 
   test('a result may be as large as a majority can hold', () => {
     const sized = (name: string, maxBodyBytes?: number): Rows => ({ ...down(name), maxBodyBytes })
-    const rows = quorumRows([sized('dynamodb', 400_000), sized('postgres'), sized('redis', 5_000_000)])
+    const members = [sized('dynamodb', 400_000), sized('postgres'), sized('redis', 5_000_000)]
+    const rows = quorumRows(members, { requestTimeoutMs: 20_000 })
     expect(rows.maxBodyBytes).toBeGreaterThan(4_900_000)
     expect(rows.maxBodyBytes).toBeLessThan(5_000_000)
   })

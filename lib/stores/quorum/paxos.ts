@@ -134,10 +134,18 @@ class Change {
 
 const MAX_ROUNDS = 12
 const CROWD_MS = [8, 1000] as const
-/** The least that the slower members get to answer, once a majority has. */
+/**
+ * The least that the slower members get to answer, once a majority has. It doubles with each round: a member whose row stays locked says
+ * no at once, every time, and only the slowest can make up for it.
+ */
 const PATIENCE_MS = 20
 /** Whether a value that was refused is lost or in doubt, only the last member can tell. */
 const ACCEPT_PATIENCE_MS = 250
+
+interface Hearing {
+  readonly phase?: 'accept'
+  readonly patienceMs: number
+}
 
 /** Reads and changes one key. It does one thing at a time: two changes must not use the same ballot. */
 export class Proposer {
@@ -154,7 +162,7 @@ export class Proposer {
   /** What there is, in one round trip. `undefined`: no majority agrees, for a change is under way or was left half done. */
   async read(inDoubt = false): Promise<Seen | undefined> {
     const asked = this.#acceptors.map((acceptor) => acceptor.read())
-    const { answers } = await this.#hear(asked, inDoubt)
+    const { answers } = await this.#hear(asked, inDoubt, { patienceMs: PATIENCE_MS })
     const agreed = chosen(answers, this.#quorum.majority)
     return agreed && { row: this.#living(agreed), now: hull(answers) }
   }
@@ -171,14 +179,14 @@ export class Proposer {
       }
       // Who has slept must not begin anew: what the first try did may be forgotten by now, and would be done twice.
       if (longest(since, readClock(runtime.clock)) > ages.ballotMs) break
-      const outcome = await this.#round(change)
+      const outcome = await this.#round(change, PATIENCE_MS * 2 ** round)
       if (outcome) return outcome
     }
     throw unanswered(name, new Error('Others kept changing the row'), change.inDoubt)
   }
 
   /** Both phases. `undefined`: others came in between. */
-  async #round(change: Change): Promise<Swapped | undefined> {
+  async #round(change: Change, patienceMs: number): Promise<Swapped | undefined> {
     const { clock, ages, majority } = this.#quorum
     const nowMs = clock.read().latest
     const isPromised = this.#promised > nowMs - ages.ballotMs / 2
@@ -186,7 +194,7 @@ export class Proposer {
 
     // Phase 1: who promises us the ballot, and what have they accepted?
     const asked = this.#acceptors.map((acceptor) => (isPromised ? acceptor.recall(ballot) : acceptor.prepare(ballot)))
-    const promises = isPromised ? await Promise.all(asked) : (await this.#hear(asked, change.inDoubt)).answers
+    const promises = isPromised ? await Promise.all(asked) : (await this.#hear(asked, change.inDoubt, { patienceMs })).answers
     this.#promised = ayes(promises).length >= majority ? ballot : 0
     // If nothing is to be done, this may be the whole answer. What members once said is none.
     const found = isPromised ? undefined : this.#outcome(change, promises)
@@ -199,7 +207,8 @@ export class Proposer {
     const wasInDoubt = change.inDoubt
     change.inDoubt ||= next !== row
     const accepts = asked.map((promise) => promise.then(({ from }) => from.accept(ballot, next)))
-    const { answers, errors } = await this.#hear(accepts, change.inDoubt, 'accept')
+    const accepting = { phase: 'accept', patienceMs: Math.max(ACCEPT_PATIENCE_MS, patienceMs) } as const
+    const { answers, errors } = await this.#hear(accepts, change.inDoubt, accepting)
     // Nobody can finish what every member has refused.
     const refusals = answers.filter(({ yes }) => yes === false).length + errors.filter(isRefusal).length
     if (refusals === accepts.length) change.inDoubt = wasInDoubt
@@ -215,13 +224,12 @@ export class Proposer {
   }
 
   /** Waits for a majority that says yes; or, unless it is to accept, one that says no and agrees on what there is. */
-  async #hear(asked: readonly Promise<Answer>[], inDoubt: boolean, phase?: 'accept'): Promise<Heard<Answer>> {
+  async #hear(asked: readonly Promise<Answer>[], inDoubt: boolean, { phase, patienceMs }: Hearing): Promise<Heard<Answer>> {
     const { name, runtime, clock, majority, requestTimeoutMs } = this.#quorum
     const enough = (answers: readonly Answer[]): boolean => {
       const count = ayes(answers).length
       return count >= majority || (count === 0 && phase === undefined && chosen(answers, majority) !== undefined)
     }
-    const patienceMs = phase === 'accept' ? ACCEPT_PATIENCE_MS : PATIENCE_MS
     const sent = readClock(runtime.clock)
     const heard = await hear(asked, { majority, enough, patienceMs, timeoutMs: requestTimeoutMs }, runtime)
     if (heard.answers.length < majority) {

@@ -4,9 +4,11 @@ import { DAY_MS } from '../../records/time.ts'
 import { type Runtime, systemRuntime } from '../../runtime.ts'
 import { rowStore } from '../rows/row-store.ts'
 import {
+  LARGE_BODY,
   type ListedRows,
   type ListRows,
   MAX_LATE_MS,
+  MIN_CHARS_PER_MS,
   type Row,
   type Rows,
   type Seen,
@@ -25,7 +27,10 @@ export interface QuorumOptions {
    * (`CONFIG_INVALID`). Milliseconds, at least two days. Default: nothing is ever deleted.
    */
   readonly keepMs?: number | undefined
-  /** How long to wait for a majority in each round of requests, in milliseconds. Default: 1000. */
+  /**
+   * How long to wait for a majority in each round of requests, in milliseconds. A stored result may have 375 bytes for each of them; for a
+   * larger one, later calls get `RESULT_TOO_LARGE`. Default: 1000.
+   */
   readonly requestTimeoutMs?: number | undefined
   /** Clock, randomness and timers. Default: the system's. */
   readonly runtime?: Runtime | undefined
@@ -137,8 +142,9 @@ export class QuorumRows implements Rows {
     const majority = Math.floor(members.length / 2) + 1
     const sizes = members.map(({ maxBodyBytes = Number.POSITIVE_INFINITY }) => maxBodyBytes).sort((a, b) => b - a)
     this.name = `quorum of ${members.map(({ name }) => name).join(', ')}`
-    // What a majority can hold.
-    this.maxBodyBytes = (sizes[majority - 1] ?? 0) - HEAD_BYTES
+    // What a majority can hold, and get within a round: what one member has accepted, every later round must take to the others first.
+    const carried = LARGE_BODY + options.requestTimeoutMs * MIN_CHARS_PER_MS
+    this.maxBodyBytes = Math.min((sizes[majority - 1] ?? 0) - HEAD_BYTES, carried)
     // A row stays a day longer than its result. The second day keeps `swap` from taking a begin and refusing its completion.
     this.maxRetainMs = options.ages.keepMs - 2 * DAY_MS
     this.#quorum = { ...options, name: this.name, members, majority, clock: new MajorityClock(options.runtime.clock, 1) }

@@ -42,6 +42,8 @@ export type Watcher = (rest?: Promise<unknown>) => void
 
 /** A longer body may take a while. The database says that there is one before it sends it. */
 export const LARGE_BODY = 65_536
+/** The slowest line that large results are sent over: 4 Mbit/s. */
+export const MIN_CHARS_PER_MS = 500
 
 export interface Row {
   /** Rises with every write of the key, and begins at the time in milliseconds: so it also rises across a purge. */

@@ -1,0 +1,17 @@
+import crypto from 'node:crypto'
+import { afterEach, expect, test, vi } from 'vitest'
+
+afterEach(() => vi.restoreAllMocks())
+
+test('V1 copies of a process that a snapshot was made of draw different ids, although their generators are in one state', async () => {
+  vi.spyOn(crypto, 'randomBytes').mockImplementation((bytes) => Buffer.from(Array.from({ length: bytes }, (_, index) => index)))
+  const ids: string[] = []
+  for (let copy = 0; copy < 2; copy++) {
+    vi.resetModules()
+    const { random } = (await import('../lib/runtime.ts')).systemRuntime
+    ids.push(random.id(), random.id())
+  }
+  expect(crypto.randomBytes).toHaveBeenCalled()
+  expect(new Set(ids).size).toBe(4)
+  for (const id of ids) expect(id).toMatch(/^[\w-]{20}$/)
+})
