@@ -124,7 +124,7 @@ const isObject = (value: unknown): value is { readonly [name: string]: unknown }
 
 /** What no entrance can protect, told by the arguments of a call: before anything runs. */
 export function checkCall(...args: readonly unknown[]): void {
-  refuseDurable(args[0], args[1])
+  refuseDurable(args)
   refuseServerResponse(args)
 }
 
@@ -132,9 +132,11 @@ export function checkCall(...args: readonly unknown[]): void {
  * A durable function of Lambda runs again from its beginning after each wait, and would be taken for a duplicate of itself. Told by
  * its context, and outside of `withDurableExecution` by its event.
  */
-function refuseDurable(event: unknown, context: unknown): void {
-  const isInside =
-    isObject(context) && typeof context['step'] === 'function' && typeof context['runInChildContext'] === 'function'
+function refuseDurable(args: readonly unknown[]): void {
+  const [event] = args
+  const isInside = args.some(
+    (arg) => isObject(arg) && typeof arg['step'] === 'function' && typeof arg['runInChildContext'] === 'function',
+  )
   if (!isInside && !(isObject(event) && 'DurableExecutionArn' in event && 'CheckpointToken' in event)) return
   throw configInvalid(
     'fn',
@@ -162,8 +164,18 @@ const CALLS_BACK = 'takes a callback. Wrap a function that returns a promise ins
  * gives every handler a callback, which those that return a promise leave alone.
  */
 export function refuseLateCallback<R>(returned: R, args: readonly unknown[]): R {
-  if (returned === undefined && typeof args.at(-1) === 'function') throw hasRunBut(CALLS_BACK)
+  // Koa passes `next`, and goes by the promise.
+  if (returned === undefined && typeof args.at(-1) === 'function' && !heldBy(args[0], 'res')) throw hasRunBut(CALLS_BACK)
   return returned
+}
+
+/** The response of `node:http` in Koa's context (`res`) or Fastify's reply (`raw`). */
+const heldBy = (arg: unknown, name: 'res' | 'raw'): unknown => isObject(arg) && 'request' in arg && arg[name]
+
+/** Fastify waits for the reply of a handler that returns nothing, but answers 200 when a wrapper's promise resolves without one. */
+export function refuseLateReply(fn: { readonly length: number }, [, reply]: readonly unknown[]): void {
+  if (fn.length > 1 && !isAsyncFunction(fn) && heldBy(reply, 'raw'))
+    throw configInvalid('fn', 'may answer through Fastify’s reply after it has returned. Make it async, and await its work.')
 }
 
 /**
@@ -183,9 +195,7 @@ export function refuseServerResponse(args: readonly unknown[], method = 'writeHe
  * fine. Under a lock all are: both frameworks answer when it is held.
  */
 export function refuseFramework({ length }: { readonly length: number }, args: readonly unknown[]): void {
-  const responseIn = (arg: unknown): unknown =>
-    isObject(arg) && 'request' in arg && (arg['res'] ?? (length !== 1 ? arg['raw'] : undefined))
-  refuseServerResponse(args.map(responseIn))
+  refuseServerResponse(args.map((arg) => heldBy(arg, 'res') || (length !== 1 && heldBy(arg, 'raw'))))
   // A call of gRPC that is answered by its callback or as a stream, and the stream that Lambda gives to a handler within `streamifyResponse`.
   if (typeof args[1] === 'function' || (isObject(args[0]) && 'write' in args[0])) refuseServerResponse([args[0]], 'sendMetadata')
   if (isObject(args[2]) && 'getRemainingTimeInMillis' in args[2]) refuseServerResponse([args[1]], 'setContentType')

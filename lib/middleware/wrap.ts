@@ -1,5 +1,14 @@
 import { isAsyncFunction } from 'node:util/types'
-import { checkCall, checkOnce, checkWrappable, refuseCallback, refuseFramework, refuseLateCallback, SKIPS } from '../check.ts'
+import {
+  checkCall,
+  checkOnce,
+  checkWrappable,
+  refuseCallback,
+  refuseFramework,
+  refuseLateCallback,
+  refuseLateReply,
+  SKIPS,
+} from '../check.ts'
 import { runOnce } from '../idempotency/once.ts'
 import { type IdempotencyOptions, planOf } from '../idempotency/options.ts'
 import { findContext } from '../lease/invocation.ts'
@@ -53,7 +62,8 @@ function standingFor<This, A extends unknown[], R>(
 
 /**
  * Wraps `fn` so that each call runs under the lock that `key` makes of its arguments. Arguments, result and `this` stay as
- * they are; Lambda's context is recognised among the arguments. The handle is `currentLock()`.
+ * they are, but that promises in an array are awaited: one that fails, fails the call. Lambda's context is recognised among the
+ * arguments. The handle is `currentLock()`.
  *
  * The key is read at the call, and `fn` runs later with the same arguments: don't change them for the next call.
  *
@@ -82,6 +92,7 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
   const { key } = settings
   async function locked(this: T, ...args: A): Promise<Awaited<R> | undefined> {
     checkCall(...args)
+    refuseLateReply(fn, args)
     refuseCallback(fn, args)
     const part: KeyPart = typeof key === 'function' ? key.apply(this, args) : key
     const entered = await enter(settingsFor(args[0], settings), part, findContext(args))

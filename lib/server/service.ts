@@ -1,5 +1,5 @@
-import { readable } from '../check.ts'
 import type { MemberNode } from '../raft/node/member.ts'
+import { isOutOfMemory } from '../raft/node/memory.ts'
 import type { CommandOutcome } from '../raft/node/outcomes.ts'
 import type { RecordKey } from '../records/record.ts'
 import { exactly } from '../records/time.ts'
@@ -58,8 +58,18 @@ export const bare = (outcome: Outcome): Answer => ({ outcome, body: NO_BODY })
 
 /** What can't be read stays out of the log: there it would stop every member. */
 function execute({ node }: Member, body: Uint8Array, done: Done): void {
-  if (readable(() => decodeRequest(body))) node.submit(body, (submitted) => done(answerTo(submitted)))
-  else done(bare('unreadable'))
+  const refusal = refusalOf(body)
+  if (refusal) done(bare(refusal))
+  else node.submit(body, (submitted) => done(answerTo(submitted)))
+}
+
+function refusalOf(command: Uint8Array): Outcome | undefined {
+  try {
+    decodeRequest(command)
+    return undefined
+  } catch (error) {
+    return isOutOfMemory(error) ? 'overloaded' : 'unreadable'
+  }
 }
 
 function answerTo(submitted: CommandOutcome): Answer {

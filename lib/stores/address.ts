@@ -87,8 +87,9 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
   quorum: (text) => {
     const [, keep, rest = ''] = /^\s*(?:keepMs=(\d+)\s)?(.*)$/s.exec(text.slice('quorum:'.length)) ?? []
     const keepMs = keep === undefined ? undefined : Number(keep)
-    const urls = rest.split(/\s+/)
-    const members = urls.filter((url) => url !== '').map(addressOf)
+    const urls = rest.split(/\s+/).filter((url) => url !== '')
+    if (new Set(urls).size < urls.length) throw invalid('names a database twice in its quorum. Name each member once.')
+    const members = urls.map(addressOf)
     const databases = members.filter(
       (member) => member.kind === 'sqlite' || member.kind === 'postgres' || member.kind === 'redis',
     )

@@ -26,6 +26,12 @@ export function notInstalled(database: string, packages: string): never {
 /** Few, because each connection costs the server memory, and a request takes a millisecond. */
 const MAX_CONNECTIONS = 10
 
+/**
+ * Longer than from one renewal to the next: a login takes many turns of the event loop and the thread pool, which a busy process does not
+ * get in time. Shorter than firewalls forget a connection.
+ */
+const IDLE_MS = 120_000
+
 /** Connections that are not asked after a time-out: the server may only stand still, and refuse new logins afterwards. */
 const SPARED_CONNECTIONS = 3
 
@@ -52,6 +58,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
     connectionString,
     max: MAX_CONNECTIONS,
     allowExitOnIdle: true,
+    idleTimeoutMillis: IDLE_MS,
     connectionTimeoutMillis: timeoutMs,
     // Without it, a connection whose other end has gone is missing to the pool for minutes.
     query_timeout: timeoutMs,

@@ -185,6 +185,19 @@ describe('makeIdempotent and the frameworks that hold the response of node:http'
   ])('it takes %s', async (_name, args) => {
     expect(await call(async (_request: object) => 'paid', args)).toBe('paid')
   })
+
+  const locked = (handler: (...args: object[]) => unknown) => makeLocked(handler, { store: options().store, key: 'a' })
+
+  test('makeLocked refuses a handler of Fastify that may answer later: Fastify would answer 200 at the release', async () => {
+    const later = locked((_request, _reply) => expect.unreachable())
+    await expect(later(fastify.request, fastify)).rejects.toThrow(/Make it async/)
+    expect(await locked(async (_request, _reply) => 'paid')(fastify.request, fastify)).toBe('paid')
+    expect(await locked((_request) => 'paid')(fastify.request, fastify)).toBe('paid')
+  })
+
+  test('makeLocked does not take Koa’s next for a callback, and fail a handler that has done its work', async () => {
+    await expect(locked((_context) => undefined)(koa, () => undefined)).resolves.toBeUndefined()
+  })
 })
 
 test('an async function with an optional third parameter takes no callback; another one does', async () => {

@@ -1,10 +1,13 @@
-import { readFileSync, readlinkSync, symlinkSync } from 'node:fs'
+import { readFileSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { addressesAt } from '../../lib/server/addresses.ts'
 import { serverSettings } from '../../lib/server/options.ts'
+import { bare, type Member, serve } from '../../lib/server/service.ts'
+import { encodeRequest } from '../../lib/stores/raft/codec.ts'
 import { member, newAddress, pay } from './cluster.ts'
 import { alonce, embedded, newFolder, SECRET, serving } from './running.ts'
+import { begin, requestOf } from './state/driver.ts'
 
 test('a server that has lost its folder does not overwrite the last good backup', async () => {
   const [lost, empty, file] = [await embedded(), await embedded(), join(newFolder(), 'latest')]
@@ -25,6 +28,33 @@ test('a backup does not replace a file that it can’t read: that may be the las
     err: expect.stringContaining('ELOOP'),
   })
   expect(readlinkSync(file)).toBe(file)
+})
+
+test('nor one whose closing fails as well as its reading, as on a dead network mount', async () => {
+  const file = join(newFolder(), 'latest')
+  writeFileSync(file, 'the last good one')
+  const deadMount = join(newFolder(), 'dead-mount.cjs')
+  writeFileSync(
+    deadMount,
+    `const files = require('node:fs/promises'), { open } = files
+    const fail = () => Promise.reject(Object.assign(new Error('EIO'), { code: 'EIO', syscall: 'read' }))
+    files.open = async (path, ...more) => path.endsWith('latest') ? { stat: fail, [Symbol.asyncDispose]: fail } : open(path, ...more)
+    require('node:module').syncBuiltinESMExports()`,
+  )
+  const store = `raft://${(await embedded()).address}`
+  const { status, err } = await alonce(['backup', file, '--store', store], { NODE_OPTIONS: `--require ${deadMount}` })
+  expect({ status, err }).toEqual({ status: 2, err: expect.stringContaining('EIO') })
+  expect(readFileSync(file, 'utf8')).toBe('the last good one')
+})
+
+test('a leader that gets no memory to look at a command asks for it again, and does not call it unreadable', () => {
+  const body = new Uint8Array(encodeRequest(requestOf(begin('a'))))
+  // More than any machine has: the error is the runtime's own.
+  const reading = vi.spyOn(Buffer, 'from').mockImplementationOnce(() => Buffer.allocUnsafe(2 ** 52))
+  onTestFinished(() => reading.mockRestore())
+  const done = vi.fn()
+  serve({ node: { id: 1, lead: 1 } } as Member, { kind: 'execute', body }, done)
+  expect(done).toHaveBeenCalledExactlyOnceWith(bare('overloaded'))
 })
 
 test('a second member: doctor says that it is no reserve, and recover without the secret does not take it for dead', async () => {

@@ -61,6 +61,7 @@ describe('refuses', () => {
     ['dynamodb:alonce?regoin=x', 'unknown parameter "regoin"'],
     ['quorum:sqlite:./a memory: sqlite:./b', 'in its quorum'],
     ['quorum:', 'in its quorum'],
+    ['quorum: redis://a redis://a redis://b', 'twice'],
   ])('%s', (url, reason) => {
     expect(() => addressOf(url)).toThrow(
       expect.objectContaining({ code: 'CONFIG_INVALID', message: expect.stringContaining(reason) }),

@@ -220,6 +220,20 @@ test.skipIf(missing)(
   },
 )
 
+test.skipIf(missing)(
+  'I11 pg keeps its connection from one renewal to the next: a busy process may not get a new one in time',
+  async () => {
+    const { client, close } = (await withPg(serverUrl('postgres'), 60_000)) ?? notInstalled('PostgreSQL', 'pg')
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const connection = async () => (await (client as pg.Pool).query('SELECT pg_backend_pid()')).rows
+    const first = await connection()
+    vi.advanceTimersByTime(100_000) // a third of a lease of five minutes
+    expect(await connection()).toEqual(first)
+    await close()
+  },
+)
+
 test('I11 postgres connects again within a second, however often it has failed', async () => {
   const port = await freePort()
   const { client, close } = (await withPostgres(`postgres://127.0.0.1:${port}`, 60_000)) ?? notInstalled('PostgreSQL', 'postgres')

@@ -1,6 +1,6 @@
 import { open, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { AlonceError } from '../../errors.ts'
+import { AlonceError, isAlonceError } from '../../errors.ts'
 import { systemRuntime } from '../../runtime.ts'
 import { checkBackup } from '../../server/backup.ts'
 import { endpointsAt } from '../../stores/raft/endpoint.ts'
@@ -57,9 +57,9 @@ export async function backup(session: Session, file: string): Promise<number> {
 
 /** A server that has lost its folder starts as a new, empty cluster. The next scheduled backup must not destroy the last good one. */
 async function keepIfForeign(file: string, clusterId: string, session: Session): Promise<void> {
-  const older = await checkBackup(file).catch((error: NodeJS.ErrnoException) => {
+  const older = await checkBackup(file).catch((error: NodeJS.ErrnoException & { suppressed?: Error }) => {
     // One that is missing or damaged is no loss. One that can't be read may be good.
-    if (error.syscall !== undefined && error.code !== 'ENOENT') throw error
+    if (error.code !== 'ENOENT' && !isAlonceError(error)) throw error.suppressed ?? error
   })
   if (!older || older.clusterId === clusterId) return
   const kept = `${file}.${older.clusterId.slice(0, 8)}`

@@ -663,6 +663,12 @@ describe('what other decorators write on a method', () => {
   })
 })
 
+test('I53 the context of a durable function is found at any place among the arguments', async () => {
+  const durable = { step: async () => undefined, runInChildContext: async () => undefined }
+  const job = makeLocked(async (..._args: unknown[]) => 'ran', { store: memoryStore(), key: 'nightly', onHeld: 'skip' })
+  for (const args of [[durable], ['day', 1, durable]]) await expect(job(...args)).rejects.toThrow(/context\.step/)
+})
+
 test('I53 batches and HTTP behind a durable function refuse as well', async () => {
   const durable = { step: async () => undefined, runInChildContext: async () => undefined } as never
   const store = memoryStore()
