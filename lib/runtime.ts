@@ -133,6 +133,13 @@ export function sleep(timer: Timer, ms: number, signal?: AbortSignal): Promise<v
 }
 
 /**
+ * For an outcome that is held back until `work` has ended. If nothing else is left to do, the process would end with status 0 meanwhile, and
+ * Lambda on Node 22 would answer with a success.
+ */
+export const keepingAlive = <T>(work: Promise<T>, timer: Timer = systemTimer): Promise<T> =>
+  work.finally(timer.after(MAX_MS, () => undefined))
+
+/**
  * How long to wait before the next try: twice as long after each failure, from `firstMs` up to `maxMs`, and drawn from the upper half, so
  * that those who failed together do not try again together.
  */

@@ -4,6 +4,7 @@ import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { innermost, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { StoredResult } from '../records/record.ts'
+import { keepingAlive } from '../runtime.ts'
 import type { Claim } from './claim.ts'
 import { checkedName, keepOpenForStep } from './operation.ts'
 import { jsonCodec, recall, storedValue } from './result-encoding.ts'
@@ -85,9 +86,10 @@ export class Checkpoints {
 
   /** Lets no other step begin, waits for those under way, and sends what is unsent. `false`: another attempt might repeat one. */
   async settle(): Promise<boolean> {
+    const { timer } = this.#claim.call.plan.store.runtime
     this.#state = 'closing'
     // A set's iterator also comes to the steps that begin within these meanwhile.
-    for (const step of this.#underWay) await Promise.race([this.#claim.over, step])
+    for (const step of this.#underWay) await keepingAlive(Promise.race([this.#claim.over, step]), timer)
     this.#state = 'closed'
     await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))
     return this.#unsent.size === 0 && (this.#own.size === 0 || this.#claim.lease.end === undefined)

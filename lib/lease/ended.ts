@@ -2,6 +2,7 @@ import type { AsyncLocalStorage } from 'node:async_hooks'
 import { readable, refuseGenerator } from '../check.ts'
 import { AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
+import { keepingAlive } from '../runtime.ts'
 
 /**
  * Why a lock or an attempt is over.
@@ -106,7 +107,7 @@ export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
   refuseGenerator(value)
   if (!readable(() => isPending(value))) return value
   const all = (value as unknown[]).map((one) => resultOf(() => one))
-  for (const one of await Promise.allSettled(all))
+  for (const one of await keepingAlive(Promise.allSettled(all)))
     if ('reason' in one && readable(() => comesOfAbort(one.reason))) throw one.reason
   return Promise.all(all) as Promise<Awaited<R>>
 }

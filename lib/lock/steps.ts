@@ -1,8 +1,15 @@
 import { LeaseEndedError, type LockSteps, type Signalling } from '../lease/ended.ts'
+import { keepingAlive, type Timer } from '../runtime.ts'
 
 interface Named {
   readonly name: string
   readonly fence: number
+}
+
+interface Surroundings {
+  readonly around: readonly Signalling[]
+  readonly outer: LockSteps | undefined
+  readonly timer: Timer
 }
 
 /**
@@ -12,16 +19,18 @@ interface Named {
 export class Steps implements LockSteps {
   readonly #lock: Named
   readonly #around: readonly Signalling[]
+  readonly #timer: Timer
   /** Of the lock around this one. */
   #outer: LockSteps | undefined
   /** With their ids, until the lock is given back. */
   #underWay: Map<Promise<unknown>, string> | undefined = new Map()
   #hasFailed = false
 
-  constructor(lock: Named, around: readonly Signalling[], outer: LockSteps | undefined) {
+  constructor(lock: Named, { around, outer, timer }: Surroundings) {
     this.#lock = lock
     this.#around = around
     this.#outer = outer
+    this.#timer = timer
   }
 
   get isOpen(): boolean {
@@ -53,7 +62,7 @@ export class Steps implements LockSteps {
     // A function that leaves a step behind has caught a failure, as a rule.
     this.#hasFailed = hasFailed || Boolean(this.#underWay?.size)
     // A map's iterator also comes to what is added meanwhile.
-    for (const ended of this.#underWay?.keys() ?? []) await ended
+    for (const ended of this.#underWay?.keys() ?? []) await keepingAlive(ended, this.#timer)
     this.#underWay = undefined
     this.#outer = undefined
     return returned

@@ -79,7 +79,8 @@ export async function enter<A extends readonly unknown[]>(
   if (end && entered.as === 'holder') await entered.lock[Symbol.asyncDispose]()
   if (end) throw end
   if (entered.as !== 'holder' || around.length === 0) return entered
-  return { ...entered, steps: new Steps(entered.lock.locks[0] ?? entered.lock, around, within) }
+  const { timer } = settings.store.runtime
+  return { ...entered, steps: new Steps(entered.lock.locks[0] ?? entered.lock, { around, outer: within, timer }) }
 }
 
 async function take<A extends readonly unknown[]>(
