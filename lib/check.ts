@@ -169,12 +169,15 @@ export function refuseLateCallback<R>(returned: R, args: readonly unknown[]): R 
   return returned
 }
 
+/** As hosts see it: a bound async method counts too. */
+export const looksAsync = (fn: object): boolean => Reflect.get(fn, Symbol.toStringTag) === 'AsyncFunction'
+
 /** The response of `node:http` in Koa's context (`res`) or Fastify's reply (`raw`). */
 const heldBy = (arg: unknown, name: 'res' | 'raw'): unknown => isObject(arg) && 'request' in arg && arg[name]
 
 /** Fastify waits for the reply of a handler that returns nothing, but answers 200 when a wrapper's promise resolves without one. */
 export function refuseLateReply(fn: { readonly length: number }, [, reply]: readonly unknown[]): void {
-  if (fn.length > 1 && !isAsyncFunction(fn) && heldBy(reply, 'raw'))
+  if (fn.length > 1 && !looksAsync(fn) && heldBy(reply, 'raw'))
     throw configInvalid('fn', 'may answer through Fastify’s reply after it has returned. Make it async, and await its work.')
 }
 

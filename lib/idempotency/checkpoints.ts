@@ -202,7 +202,7 @@ const tooMany = (): AlonceError =>
 const noOutcome = (key: string): AlonceError =>
   new AlonceError(
     'CONFIG_INVALID',
-    'The step was refused for what it returned, and may or may not have had its effect. Find out, then use alonce settle or forget.',
+    'The step was refused for what it returned, and may or may not have had its effect. Find out, then leave it out or give it a new name.',
     { key },
   )
 

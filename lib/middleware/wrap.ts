@@ -1,8 +1,8 @@
-import { isAsyncFunction } from 'node:util/types'
 import {
   checkCall,
   checkOnce,
   checkWrappable,
+  looksAsync,
   refuseCallback,
   refuseFramework,
   refuseLateCallback,
@@ -53,7 +53,7 @@ function standingFor<This, A extends unknown[], R>(
   function plain(this: This, ...args: A): R {
     return wrapper.apply(this, args)
   }
-  const isAsync = isAsyncFunction(fn)
+  const isAsync = looksAsync(fn)
   return Object.defineProperties(isAsync ? wrapper : plain, {
     name: { value: fn.name, configurable: true },
     length: { value: isAsync ? Math.min(fn.length, 2) : fn.length, configurable: true },

@@ -27,7 +27,7 @@ export interface RaftNodeOptions {
   readonly clientSecret?: string | undefined
   /** Listen beyond loopback without a secret. Default: `false`. */
   readonly insecure?: boolean | undefined
-  /** Run in a worker thread, so that a busy application does not stop the member. Default: `true`. */
+  /** Run in a worker thread, so that a busy event loop does not stop the member; a busy thread pool does. Default: `true`. */
   readonly worker?: boolean | undefined
   /** Ends the wait of a first start for the other members. A member that has started is ended by `stop()`. Default: none. */
   readonly signal?: AbortSignal | undefined

@@ -26,12 +26,6 @@ export function notInstalled(database: string, packages: string): never {
 /** Few, because each connection costs the server memory, and a request takes a millisecond. */
 const MAX_CONNECTIONS = 10
 
-/**
- * Longer than from one renewal to the next: a login takes many turns of the event loop and the thread pool, which a busy process does not
- * get in time. Shorter than firewalls forget a connection.
- */
-const IDLE_MS = 120_000
-
 /** Connections that are not asked after a time-out: the server may only stand still, and refuse new logins afterwards. */
 const SPARED_CONNECTIONS = 3
 
@@ -58,7 +52,8 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
     connectionString,
     max: MAX_CONNECTIONS,
     allowExitOnIdle: true,
-    idleTimeoutMillis: IDLE_MS,
+    // For the next renewal: a login takes many turns of the event loop and the thread pool, which a busy process does not get in time.
+    min: 1,
     connectionTimeoutMillis: timeoutMs,
     // Without it, a connection whose other end has gone is missing to the pool for minutes.
     query_timeout: timeoutMs,

@@ -192,6 +192,8 @@ describe('makeIdempotent and the frameworks that hold the response of node:http'
     const later = locked((_request, _reply) => expect.unreachable())
     await expect(later(fastify.request, fastify)).rejects.toThrow(/Make it async/)
     expect(await locked(async (_request, _reply) => 'paid')(fastify.request, fastify)).toBe('paid')
+    const bound = (async (_request: object, _reply: object) => 'paid').bind(undefined)
+    expect(await locked(bound)(fastify.request, fastify)).toBe('paid')
     expect(await locked((_request) => 'paid')(fastify.request, fastify)).toBe('paid')
   })
 

@@ -227,9 +227,11 @@ test.skipIf(missing)(
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
     const connection = async () => (await (client as pg.Pool).query('SELECT pg_backend_pid()')).rows
-    const first = await connection()
+    const burst = await Promise.all(Array.from({ length: 5 }, connection))
     vi.advanceTimersByTime(100_000) // a third of a lease of five minutes
-    expect(await connection()).toEqual(first)
+    // Only one: each that has died meanwhile costs a time-out.
+    expect((client as pg.Pool).totalCount).toBe(1)
+    expect(burst).toContainEqual(await connection())
     await close()
   },
 )

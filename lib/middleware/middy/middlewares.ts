@@ -7,7 +7,17 @@ import { type IdempotencyOptions, planOf } from '../../idempotency/options.ts'
 import type { HeldLock, Lock } from '../../lock/lock.ts'
 import { type LockOptions, lockSettings } from '../../lock/options.ts'
 import { enter, type Protected, settingsFor } from '../../lock/with-lock.ts'
-import { answerEarly, type Ending, endReturned, endThrown, expose, type MiddyRequest, registryOf, take } from './request.ts'
+import {
+  answerEarly,
+  type Ending,
+  endReturned,
+  endThrown,
+  expose,
+  isAnswered,
+  type MiddyRequest,
+  registryOf,
+  take,
+} from './request.ts'
 
 export { aloncePlugin, type PluginConfig } from './plugin.ts'
 
@@ -43,6 +53,7 @@ export function idempotent<TEvent = unknown>(
   const by = Symbol('idempotent')
 
   async function idempotentMiddlewareBefore(request: MiddyRequest): Promise<void> {
+    if (isAnswered(request)) return
     checkCall(request.event, request.context)
     const begun = await beginOperation(plan, { args: [request.event], context: request.context })
     switch (begun.kind) {
@@ -120,6 +131,7 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
   const by = Symbol('locked')
 
   async function lockedMiddlewareBefore(request: MiddyRequest): Promise<void> {
+    if (isAnswered(request)) return
     checkCall(request.event, request.context)
     const part = typeof key === 'function' ? key(request.event) : key
     const entered = await enter(settingsFor(request.event, settings), part, request.context)

@@ -123,6 +123,9 @@ export async function answerEarly(request: MiddyRequest, value: unknown): Promis
   request.response = value ?? null
 }
 
+/** middy 4 and 5 go on with the middlewares after an early answer, and never call their `after`. */
+export const isAnswered = (request: MiddyRequest): boolean => 'earlyResponse' in request && request.response !== undefined
+
 const POWERTOOLS = /* @__PURE__ */ ['tracer', 'metrics', 'logger', 'idempotency'].map((name) => `powertools-for-aws.${name}`)
 
 /** What `cleanupMiddlewares` of @aws-lambda-powertools/commons does, which has no other way to hear of an early answer. */

@@ -150,7 +150,8 @@ describe('callbacks and streams', () => {
     const callsBack = vi.fn((_event: object, _done?: () => void) => undefined)
     for (const wrap of [once, alone, (fn: Worker) => once(alone(fn))]) {
       await expect(work(wrap((event, done) => callsBack(event, done)))).rejects.toThrow(/callback/)
-      expect(await work(wrap(async (...args) => args.length))).toBe(1)
+      const counting: Worker = async (...args) => args.length
+      for (const fn of [counting, counting.bind(undefined)]) expect(await work(wrap(fn))).toBe(1)
     }
     expect(callsBack).not.toHaveBeenCalled()
   })

@@ -22,6 +22,14 @@ describe('under middy 4', () => {
     expect(handler).toHaveBeenCalledOnce()
   })
 
+  test('L1 after a replay, no lock is taken that nobody would release', async () => {
+    const store = memoryStore()
+    const pay = (middy4 as unknown as typeof middy)(async (id: string) => `paid ${id}`)
+      .use(idempotent({ store, operation: 'charge', key: (id: string) => id }))
+      .use(locked({ store, key: 'account', onHeld: 'skip' }))
+    for (const id of ['a', 'a', 'b']) expect(await pay(id, {} as never)).toBe(`paid ${id}`)
+  })
+
   test('L1 a skipped handler does not run', async () => {
     const store = memoryStore()
     const handler = vi.fn(async () => 'ran')
