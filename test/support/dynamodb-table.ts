@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto'
+import { Agent } from 'node:http'
 import { CreateTableCommand, DynamoDBClient, type DynamoDBClientConfig } from '@aws-sdk/client-dynamodb'
 import { inject } from 'vitest'
 import { tableDefinition } from '../../lib/stores/dynamodb/create-table.ts'
@@ -8,6 +9,12 @@ const provided = inject('dynamodb')
 
 /** Why tests on DynamoDB Local do not run here; `undefined` when they do. */
 export const dynamodbMissing: string | undefined = 'missing' in provided ? provided.missing : undefined
+
+/**
+ * For what lasts from file to file. It closes an idle socket before DynamoDB Local does: a request that met that moment would fail, and its
+ * retry would wait for virtual time that nobody moves.
+ */
+export const agent: Agent = new Agent({ keepAlive: true, maxSockets: 64, timeout: 5000 })
 
 /** For a client of DynamoDB Local. No retries of the SDK's unless a test asks for them. */
 export function localConfig(overrides: DynamoDBClientConfig = {}): DynamoDBClientConfig {
@@ -29,14 +36,14 @@ export interface TestTable {
 
 let table: Promise<TestTable> | undefined
 
-/** One table for each test file: tests keep apart by namespace or key. */
+/** One table for each process: tests keep apart by namespace or key. */
 export function testTable(): Promise<TestTable> {
   table ??= make()
   return table
 }
 
 async function make(): Promise<TestTable> {
-  const config = localConfig()
+  const config = localConfig({ requestHandler: { httpAgent: agent } })
   await untilUp(String(config.endpoint))
   const client = new DynamoDBClient(config)
   const tableName = `alonce-${randomUUID()}`

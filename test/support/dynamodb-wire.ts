@@ -1,11 +1,12 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { Agent, request as httpRequest } from 'node:http'
+import { request as httpRequest } from 'node:http'
 import { Readable } from 'node:stream'
 import { DynamoDBClient, type DynamoDBClientConfig } from '@aws-sdk/client-dynamodb'
 import type { CommandSender } from '../../lib/stores/dynamodb/options.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import type { Transacted } from '../../lib/stores/transaction.ts'
 import { type RequestType, Throttled, type Wire } from '../../lib/testing/faulty-store.ts'
+import { agent } from './dynamodb-table.ts'
 import type { World } from './world.ts'
 
 /** The request as the SDK hands it to its HTTP handler, signed and serialised. */
@@ -41,7 +42,6 @@ export interface Surroundings {
 
 const command = new AsyncLocalStorage<RequestType>()
 const flight = new AsyncLocalStorage<{ readonly left: () => void; readonly landed: Promise<unknown> }>()
-const agent = new Agent({ keepAlive: true, maxSockets: 64 })
 
 /** Tells the wire which command the store's requests carry. */
 export function labelled(store: Store): Store {
@@ -158,7 +158,8 @@ function exchange({ method, hostname, port, path, headers, body }: SdkRequest): 
         resolve({ statusCode: response.statusCode ?? 0, headers: Object.fromEntries(entries), body: Buffer.concat(chunks) })
       })
     })
-    request.on('error', reject)
+    // No test plans this, and one that does not move the time now hangs.
+    request.on('error', (error) => console.error(`DynamoDB Local did not answer: ${error.message}`)).on('error', reject)
     request.end(body)
   })
 }
