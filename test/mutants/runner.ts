@@ -55,8 +55,7 @@ export async function openRunner(): Promise<Runner> {
     run: async ({ tests, mutant, withinMs }) => {
       plant(mutant)
       const { file, title } = partsOf(tests)
-      // Whatever the file: this project gives each run a new process.
-      const project = vitest.getProjectByName('alone')
+      const project = vitest.getRootProject()
       const specification = project.createSpecification(
         join(project.config.root, file),
         title ? { testNamePattern: patternOf(tests) } : {},

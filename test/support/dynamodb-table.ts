@@ -11,7 +11,7 @@ const provided = inject('dynamodb')
 export const dynamodbMissing: string | undefined = 'missing' in provided ? provided.missing : undefined
 
 /**
- * For what lasts from file to file. It closes an idle socket before DynamoDB Local does: a request that met that moment would fail, and its
+ * It closes an idle socket before DynamoDB Local does, after 30 seconds: a request that met that moment would fail, and its
  * retry would wait for virtual time that nobody moves.
  */
 export const agent: Agent = new Agent({ keepAlive: true, maxSockets: 64, timeout: 5000 })
@@ -36,7 +36,7 @@ export interface TestTable {
 
 let table: Promise<TestTable> | undefined
 
-/** One table for each process: tests keep apart by namespace or key. */
+/** One table for each test file: tests keep apart by namespace or key. */
 export function testTable(): Promise<TestTable> {
   table ??= make()
   return table
