@@ -94,7 +94,8 @@ async function callAndGetStuck(key: string): Promise<void> {
   const askedAt = sharedNow()
   const owner = orders.name
   let ran: Execution['ran']
-  const onEvent: OnEvent = ({ event }) => event === 'lost' && say({ told: event })
+  const onEvent: OnEvent = ({ event, reason }) =>
+    (event === 'lost' || event === 'completion-failed') && say({ told: `${event}: ${reason}` })
   const options = { store, operation: 'charge', key, leaseMs: LEASE_MS, waitMs: PATIENCE_MS, onEvent }
   const result = await withIdempotency(options, async ({ fence }) => {
     const from = sharedNow()

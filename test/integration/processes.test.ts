@@ -112,8 +112,9 @@ describe.each(Object.entries(places))('real processes on %s', (_, { missing, ope
     const waiters = calls.filter((call) => isPatient(call.owner) && !call.ran)
     expect(new Set(waiters.map((call) => call.outcome))).toEqual(new Set(['replayed']))
     expect(calls.filter((call) => call.outcome === 'failed').map((call) => call.key)).toEqual([failing])
-    // Once or twice: that its lease has ended, if the timer comes first, and that its completion was refused.
-    expect(new Set(freezing.told)).toEqual(new Set(['lost']))
+    // V6: a completion that is refused is `lost`, or `uncertain` if it was sent twice, since a long freeze has cost it its connection.
+    // Before that it tells that its lease has ended, if the timer comes first.
+    expect(freezing.told.join(', ')).toMatch(/^(lost: expired, )?(lost: lost|completion-failed: uncertain)$/)
     expect(freezing.entries.map((entry) => entry.what === 'call' && entry.outcome)).toEqual(['zombie'])
   })
 })

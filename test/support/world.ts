@@ -10,6 +10,7 @@ export class World {
   /** True time, epoch milliseconds. */
   now = Date.UTC(2026, 0, 15, 12)
   #inFlight = 0
+  #answered: (() => void)[] = []
   #clients: SimulatedClient[] = []
   #ids = 0
 
@@ -29,7 +30,7 @@ export class World {
     try {
       return await work
     } finally {
-      this.#inFlight--
+      if (--this.#inFlight === 0) for (const wake of this.#answered.splice(0)) wake()
     }
   }
 
@@ -41,8 +42,18 @@ export class World {
       if (this.#inFlight > 0) {
         quiet = -1
         if (Date.now() > patience) throw new Error('World.settle: a tracked request has not answered')
+        await this.#untilAnswered()
       }
     }
+  }
+
+  /** For a second at most. Turning the event loop meanwhile would take a core from the server that is to answer. */
+  async #untilAnswered(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const timer = setTimeout(resolve, 1000)
+    this.#answered.push(resolve)
+    await promise
+    clearTimeout(timer)
   }
 
   /** Moves true time by `ms`, firing every timer on the way at its own moment. */
