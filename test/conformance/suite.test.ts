@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import type { Command, SendOptions } from '../../lib/records/command.ts'
 import type { AlonceRecord } from '../../lib/records/record.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
@@ -44,6 +44,14 @@ describe('the suite itself', () => {
     expect(skipped.length).toBeGreaterThan(8)
     expect(skipped.every((title) => title.endsWith('(skipped: it keeps real time)'))).toBe(true)
     expect(titles.length).toBeGreaterThan(50)
+  })
+
+  test('of twenty who join, one may be told to ask anew, as on a slow machine', async () => {
+    const inner = memoryStore({ runtime: world.client() })
+    const execute = vi.spyOn(inner, 'execute').mockResolvedValueOnce({ outcome: 'stale' })
+    const { titles, bodies } = found({}, { ...plain, connect: () => ({ store: inner }) })
+    await bodies[titles.findIndex((title) => title.includes('twenty who join'))]?.()
+    expect(execute.mock.calls.filter(([command]) => command.type === 'lock.acquire')).toHaveLength(21)
   })
 
   test('a store that can’t move time and doesn’t say why is told so', async () => {

@@ -365,3 +365,27 @@ class Load {
     }
   }
 }
+
+test('I48 a process that stands still while all members answer does not take that for an outage', async () => {
+  const world = new World()
+  const [runtime, line] = [world.client(), world.client()]
+  const members = ['a', 'b', 'c'].map((name): Rows => {
+    const rows = new MemoryRows(() => world.now, name)
+    const arrives = <A>(answer: A): Promise<A> => sleep(line.timer, 10).then(() => answer)
+    return { name, load: (key) => rows.load(key).then(arrives), swap: (...swap) => rows.swap(...swap).then(arrives) }
+  })
+  let charges = 0
+  const pay = (): Promise<number> =>
+    withIdempotency(
+      { store: quorumStore(members, { runtime }), operation: 'pay', key: 1, onStoreUnavailable: 'run-unprotected' },
+      () => ++charges,
+    )
+  await world.run(pay())
+  const again = pay()
+  await world.settle()
+  // Its clocks go on. Afterwards its timers come first, and then the answers.
+  world.now += 6000
+  runtime.fireDue()
+  await world.settle()
+  expect(await world.run(again)).toBe(1)
+})

@@ -1,5 +1,6 @@
 import { AlonceError, isAlonceError } from '../../errors.ts'
 import type { Runtime } from '../../runtime.ts'
+import { HELD_UP_MS } from '../rows/rows.ts'
 
 export interface Question<A> {
   readonly majority: number
@@ -30,7 +31,11 @@ export function hear<A>(asked: readonly Promise<A>[], question: Question<A>, { c
       cancel()
       resolve({ answers: [...answers], errors: [...errors] })
     }
-    let cancel = timer.after(timeoutMs, done)
+    let cancel = timer.after(timeoutMs, () => {
+      // That the process stood still says nothing of the members: they get their time once more.
+      if (clock.monotonic() - sinceMs > timeoutMs + HELD_UP_MS) cancel = timer.after(timeoutMs, done)
+      else done()
+    })
     const look = (): void => {
       const isLast = answers.length + errors.length === asked.length
       if (isLast || (answers.length >= majority && enough(answers))) {

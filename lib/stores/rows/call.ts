@@ -6,7 +6,7 @@ import { Call } from '../call.ts'
 import type { ServerClock } from '../server-clock.ts'
 import type { Activity } from './activity.ts'
 import type { Backlog, Entry } from './backlog.ts'
-import { LARGE_BODY, MIN_CHARS_PER_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
+import { HELD_UP_MS, LARGE_BODY, MIN_CHARS_PER_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
 
 export interface Connection {
   readonly rows: Rows
@@ -20,8 +20,6 @@ export interface Connection {
 
 type Timed = Pick<Seen, 'now'>
 
-/** A timer that comes later than this was held up by the process itself. The answer may be there already. */
-const HELD_UP_MS = 100
 
 /** For people who read no causes. Only the code: the message of a client may name hosts and users. */
 function codeOf(error: unknown): string {

@@ -52,7 +52,10 @@ export const sharingCases: readonly Case[] = [
       const stay = async (index: number): Promise<unknown> => {
         const { store } = index % 2 ? t.a : t.b
         const owner = `owner-${index}`
-        const reply = await store.execute(permit(t, owner, { limit: 20 }))
+        let reply = await store.execute(permit(t, owner, { limit: 20 }))
+        // On a slow machine others come and go before this one arrives. The library then asks anew.
+        for (let again = 0; reply.outcome === 'stale' && again < 20; again++)
+          reply = await store.execute(permit(t, owner, { limit: 20 }))
         assert(reply.outcome === 'acquired', reply.outcome)
         const { fence } = reply
         const renewed = await store.execute({
