@@ -101,8 +101,10 @@ export class Attempt {
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const transacted = await this.#afterTransaction()
     const timing = this.claim.startTiming()
+    const isFailure = policy === 'retry' || policy === 'hold'
     if (transacted) {
-      if (transacted.outcome !== 'completed') return this.#successorsOutcome()
+      // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
+      if (transacted.outcome !== 'completed') return isFailure ? value : this.#successorsOutcome()
       if (!transacted.within) return transacted.value
       const ending = await transacted.within.ending()
       if (typeof ending === 'object') return this.#refuse(ending)
@@ -113,7 +115,7 @@ export class Attempt {
       // The function's word counts: it may have caught the failure of its transaction, and says so.
       if (ending === 'unknown') return value
     }
-    if (policy === 'retry' || policy === 'hold') {
+    if (isFailure) {
       await this.#abandon()
       return value
     }
@@ -220,7 +222,7 @@ export class Attempt {
     // Another attempt would take a step again that is still under way: a charge beside one that has failed.
     const isSettled = await this.checkpoints.settle()
     if (!isSettled) this.#leave('still-running')
-    else if (this.#mustStayHeld()) this.#leave('unknown')
+    else if (this.#mustStayHeld() || this.checkpoints.hasFinalError) this.#leave('unknown')
     else await this.#sendAbandon(code, error)
   }
 

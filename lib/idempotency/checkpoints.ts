@@ -21,8 +21,15 @@ const NO_OUTCOME = '!:'
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
 
+interface Sending {
+  readonly timing?: Timing
+  readonly patienceMs?: number
+}
+
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */
 export class Checkpoints {
+  /** Under a hold: a step has failed in a way after which it must not run again. */
+  hasFinalError = false
   readonly #claim: Claim
   /** The steps that have failed, and of which nobody knows what they have done. */
   readonly #unknown = new Set<string>()
@@ -91,8 +98,22 @@ export class Checkpoints {
     // A set's iterator also comes to the steps that begin within these meanwhile.
     for (const step of this.#underWay) await keepingAlive(Promise.race([this.#claim.over, step]), timer)
     this.#state = 'closed'
-    await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text, this.#claim.startTiming())))
+    await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text)))
     return this.#unsent.size === 0 && (this.#own.size === 0 || this.#claim.lease.end === undefined)
+  }
+
+  /**
+   * Sends what an outage has missed, for as long as a lease. What comes next may rest on it, and another attempt would decide otherwise.
+   *
+   * @throws AlonceError of the store; LeaseEndedError
+   */
+  async catchUp(): Promise<void> {
+    for (const [name, text] of this.#unsent) {
+      await this.#send(name, text, { patienceMs: this.#claim.call.plan.leaseMs }).catch((error) => {
+        if (!isUnstorable(error)) throw error
+      })
+    }
+    this.#claim.lease.assertHeld()
   }
 
   /** What earlier attempts have left, as values. */
@@ -109,9 +130,12 @@ export class Checkpoints {
   }
 
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
+    if (this.#unsent.size > 0) await this.catchUp()
     const value = await resultOf(fn).catch(async (error) => {
       if (this.#claim.call.plan.hold) {
-        if (this.#claim.policyFor(error) === 'hold') this.#unknown.add(name)
+        const policy = this.#claim.policyFor(error)
+        if (policy === 'hold') this.#unknown.add(name)
+        if (policy === 'store') this.hasFinalError = true
       } else if (hasRun(error)) await this.#saveInstead(name, NO_OUTCOME)
       throw error
     })
@@ -130,13 +154,13 @@ export class Checkpoints {
     const timing = this.#claim.startTiming()
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
-      const stored = await this.#send(name, text, timing)
+      const stored = await this.#send(name, text, { timing })
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
       return stored === text ? undefined : stored
     } catch (error) {
-      if (isAlonceError(error) && error.code.startsWith('RESULT_')) await this.#saveInstead(name, NO_VALUE)
+      if (isUnstorable(error)) await this.#saveInstead(name, NO_VALUE)
       if (error instanceof InvariantError || lease.end) throw error
       this.#report('checkpoint-failed', timing, error)
       return undefined
@@ -144,18 +168,17 @@ export class Checkpoints {
   }
 
   async #saveInstead(name: string, note: string): Promise<void> {
-    if (this.#claim.call.plan.onUnstorable === 'hold')
-      await this.#send(name, note, this.#claim.startTiming()).catch(() => undefined) // `settle` sends it again
+    if (this.#claim.call.plan.onUnstorable === 'hold') await this.#send(name, note).catch(() => undefined) // `settle` sends it again
   }
 
   /** Resolves to the text that the record has now. */
-  async #send(name: string, text: string, timing: Timing): Promise<string> {
+  async #send(name: string, text: string, { timing = this.#claim.startTiming(), patienceMs }: Sending = {}): Promise<string> {
     const { call, lease, owner } = this.#claim
     const { plan, key } = call
     const retainMs = plan.hold ? undefined : plan.retainMs
     const command = { type: 'once.checkpoint', key, owner, name, value: text, retainMs } as const
     const reply = await this.#claim
-      .sendUntilAnswered(timing, (options) => plan.store.execute(command, options))
+      .sendUntilAnswered(timing, (options) => plan.store.execute(command, options), patienceMs)
       .catch((error) => {
         this.#unsent.set(name, text)
         throw error
@@ -181,6 +204,8 @@ export class Checkpoints {
     this.#claim.report(event, { code: isAlonceError(error) ? error.code : undefined, ...timing.elapsed() })
   }
 }
+
+const isUnstorable = (error: unknown): boolean => isAlonceError(error) && error.code.startsWith('RESULT_')
 
 /** JSON as it is, for people who read the record; all other codecs in base64. */
 function textOf({ codec, body }: StoredResult): string {

@@ -38,10 +38,11 @@ export async function reconcile(attempt: Attempt, decide: Reconcile): Promise<Ca
 async function noteRetry(attempt: Attempt): Promise<void> {
   const { call, owner, lease } = attempt.claim
   const { store, leaseMs } = call.plan
-  const timing = attempt.claim.startTiming()
-  const ms = call.limit.leaseMs(leaseMs, store.capabilities.minLeaseMs, timing.startedAt)
-  const command = { type: 'once.extend', key: call.key, owner, leaseMs: ms, resolved: true } as const
   try {
+    await attempt.checkpoints.catchUp()
+    const timing = attempt.claim.startTiming()
+    const ms = call.limit.leaseMs(leaseMs, store.capabilities.minLeaseMs, timing.startedAt)
+    const command = { type: 'once.extend', key: call.key, owner, leaseMs: ms, resolved: true } as const
     const { outcome } = await attempt.claim.sendUntilAnswered(timing, (options) => store.execute(command, options))
     if (outcome !== 'extended') throw lease.lose(outcome)
     lease.assertHeld()

@@ -197,6 +197,26 @@ describe('Lambda', () => {
     expect(await handler(event, context)).toMatchObject({ statusCode: 400, body: expect.stringContaining('more than once') })
   })
 
+  test('a key that a middleware has set in one of a REST event’s two lists is not overruled by the client’s', async () => {
+    const event = { ...restEvent(sent), headers: { 'Idempotency-Key': 'of the middleware' } }
+    const handler = httpIdempotency(async (_event: object) => ({ statusCode: 200, body: 'paid' }), options())
+    expect(await handler(event, context)).toMatchObject({ statusCode: 400, body: expect.stringContaining('more than once') })
+  })
+
+  test('I11 a 429 lifts no hold after a step has failed for good', async () => {
+    let charges = 0
+    const charge = (): never => {
+      charges++
+      throw new Error('socket hang up')
+    }
+    const app = (): Promise<Response> =>
+      currentOperation()
+        .checkpoint('charge', charge)
+        .catch(() => new Response('', { status: 429 }))
+    const handler = fetchIdempotency(app, { ...options(), onCrash: 'hold', onError: 'store', onEvent: () => undefined })
+    expect([(await handler(post())).status, (await handler(post())).status, charges]).toEqual([429, 409, 1])
+  })
+
   test('a refusal has what a load balancer wants to see', async () => {
     const handler = httpIdempotency(async (_event: object) => expect.unreachable(), options())
     expect(await handler(albEvent({ body: '' }), context)).toMatchObject({

@@ -227,7 +227,8 @@ function headerOf({ headers, multiValueHeaders }: HttpEvent, wanted: string): re
   const valuesIn = (all: Values | MultiValues): readonly string[] =>
     Object.entries(all).flatMap(([name, given]) => (name.toLowerCase() === wanted ? [given ?? []].flat() : []))
   const sent = valuesIn(multiValueHeaders ?? {})
-  return sent.length > 0 ? sent : valuesIn(headers ?? {})
+  // A REST event has both. What is in one only, a middleware has set.
+  return [...sent, ...valuesIn(headers ?? {}).filter((value) => !sent.includes(value))]
 }
 
 /**

@@ -271,7 +271,9 @@ export const throughClient =
  * take a twentieth of each call.
  */
 function ownClient(config: DynamoDBClientConfig): Client {
-  const client = new DynamoDBClient({ ...config, maxAttempts: 1, cacheMiddleware: true }) as unknown as SdkClient
+  // Without it the SDK never reads its credentials file again, which somebody may keep fresh.
+  const files = { ignoreCache: true }
+  const client = new DynamoDBClient({ ...files, ...config, maxAttempts: 1, cacheMiddleware: true }) as unknown as SdkClient
   const { requestHandler } = client.config
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]

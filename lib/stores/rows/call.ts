@@ -20,7 +20,6 @@ export interface Connection {
 
 type Timed = Pick<Seen, 'now'>
 
-
 /** For people who read no causes. Only the code: the message of a client may name hosts and users. */
 function codeOf(error: unknown): string {
   const { code } = ((error as Error).cause ?? {}) as { readonly code?: unknown }

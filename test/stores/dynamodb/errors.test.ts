@@ -1,6 +1,9 @@
 import { randomUUID } from 'node:crypto'
+import { rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { CreateTableCommand, DynamoDBClient, UpdateItemCommand } from '@aws-sdk/client-dynamodb'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
 import { acquireLock, withIdempotency, withLock } from '../../../lib/index.ts'
 import { lockKey } from '../../../lib/records/key.ts'
@@ -78,17 +81,36 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_DENIED' })
   })
 
-  test('L3 credentials that have expired are fetched anew, although they are still good by our slow clock', async () => {
-    let issued = 0
-    const expiration = new Date(Date.now() + 3_600_000)
-    const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret', expiration })
-    const handle = async (request: { headers: { authorization: string } }) => {
+  const refusingFirstKey = {
+    handle: async (request: { headers: { authorization: string } }) => {
       const isOld = request.headers.authorization.includes('Credential=key1/')
       const answer = Buffer.from(JSON.stringify(isOld ? coral('ExpiredTokenException', 'old') : {}))
       const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
       return { response: { statusCode: isOld ? 400 : 200, headers, body: answer } }
-    }
-    const clientConfig = localConfig({ credentials, requestHandler: { handle } as never })
+    },
+  } as never
+
+  test('I40 credentials that have expired are read anew from their file', async ({ onTestFinished }) => {
+    const file = join(tmpdir(), `alonce-credentials-${randomUUID()}`)
+    const issue = (id: string): void => writeFileSync(file, `[default]\naws_access_key_id=${id}\naws_secret_access_key=secret\n`)
+    vi.stubEnv('AWS_SHARED_CREDENTIALS_FILE', file)
+    onTestFinished(() => {
+      vi.unstubAllEnvs()
+      rmSync(file)
+    })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig: { region: 'us-east-1', requestHandler: refusingFirstKey } })
+    issue('key1')
+    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    issue('key2')
+    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    expect(await store.read(key)).toBeUndefined()
+  })
+
+  test('L3 credentials that have expired are fetched anew, although they are still good by our slow clock', async () => {
+    let issued = 0
+    const expiration = new Date(Date.now() + 3_600_000)
+    const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret', expiration })
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey })
     const store = dynamodbStore({ tableName: 'alonce', clientConfig })
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(await store.read(key)).toBeUndefined()

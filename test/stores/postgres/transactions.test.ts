@@ -243,6 +243,21 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     expect(await p.paid()).toBe(1)
   })
 
+  test('V4 a failure that the function returns stays one, or its caller would commit what has been rolled back', async () => {
+    const p = payment()
+    const zombie = (within: object) => async (operation: Operation) => {
+      await pool.query(`DELETE FROM ${table} WHERE key = $1`, [operation.key])
+      await p.call((newer) => p.charge(newer, 'of the newer'))
+      return operation.complete('of the zombie', { within }).catch(() => 'failed')
+    }
+    let told: unknown
+    const transaction = database.begin(async ({ within }) => {
+      told = await p.call(zombie(within), { storeWhen: (result: unknown) => result !== 'failed' })
+    })
+    await transaction.catch(() => undefined)
+    expect(told).toBe('failed')
+  })
+
   test('V4 not even when it was told in a savepoint', async () => {
     const p = payment()
     const zombie = p.call(async (operation) => {

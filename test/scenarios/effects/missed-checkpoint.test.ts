@@ -1,0 +1,63 @@
+import { type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
+import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
+import { backends } from '../../support/backends.ts'
+import { type Actor, outcome, stage } from '../idempotency/stage.ts'
+
+const never = new Promise<never>(() => undefined)
+
+describe.each(backends)('a checkpoint that an outage has missed, on $name', (backend) => {
+  test.each([
+    ['shorter than the lease', 25_000, ['refund']],
+    ['longer than the lease', 90_000, ['ship']],
+  ])('I11 no later step rests on it unless it is stored: an outage %s', async (_, awayMs, expected) => {
+    const s = await stage(backend)
+    const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
+    const effects = new Set<string>()
+    const order = (actor: Actor, lookAtStock: () => boolean): Promise<unknown> =>
+      withIdempotency({ store: actor.store, operation: 'order', key: 1, onEvent: actor.onEvent }, async ({ checkpoint }) => {
+        const step = (await checkpoint('in-stock', lookAtStock)) ? 'ship' : 'refund'
+        await checkpoint(step, () => void effects.add(step))
+        if (actor === a) await never
+      })
+    void outcome(
+      order(a, () => {
+        a.wire.cut('throttle')
+        void sleep(a.client.timer, awayMs).then(() => a.wire.heal())
+        return false
+      }),
+    )
+    await s.world.advance(100_000)
+    a.client.kill()
+    await s.world.advance(70_000)
+    await s.world.run(order(b, () => true))
+    expect([...effects]).toEqual(expected)
+  })
+
+  test('I59 what reconcile has noted is stored before the crashed attempt is forgotten', async () => {
+    const s = await stage(backend)
+    const [a, b, c] = [await s.actorAtWork(), await s.actorAtWork(), await s.actorAtWork()]
+    const charges: number[] = []
+    const order = (actor: Actor): Promise<unknown> => {
+      const reconcile = async ({ fence }: CrashedAttempt) => {
+        if (actor === b) b.wire.cut('throttle')
+        if (charges.includes(fence)) await currentOperation().checkpoint('charge', () => fence)
+        b.wire.heal()
+        return 'retry' as const
+      }
+      const options = { store: actor.store, operation: 'order', key: 1, onCrash: { reconcile }, onEvent: actor.onEvent }
+      return withIdempotency(options, async ({ checkpoint, fence }) => {
+        await checkpoint('charge', () => (charges.push(fence) && actor === a ? never : fence))
+        if (actor === b) await never
+      })
+    }
+    for (const dying of [a, b]) {
+      void outcome(order(dying))
+      await s.world.advance(15_000)
+      dying.client.kill()
+      await s.world.advance(70_000)
+    }
+    await s.world.run(order(c))
+    expect(charges).toHaveLength(1)
+  })
+})
