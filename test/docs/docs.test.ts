@@ -56,7 +56,7 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }))
 describe('the documents', () => {
   test('every example compiles', async () => {
     expect(blocks.length).toBeGreaterThan(0)
-    expect(await run(join(root, 'node_modules/.bin/tsc'), ['-p', folder])).toEqual({ code: 0, output: '' })
+    expect(await run(join(root, 'node_modules/.bin/tsc'), ['--singleThreaded', '-p', folder])).toEqual({ code: 0, output: '' })
   })
 
   test('to protect a function takes ten lines, in its stack and its code together', () => {

@@ -6,9 +6,10 @@ import { expect, test } from 'vitest'
 
 const root = join(import.meta.dirname, '../..')
 
+// The compiler's threads repeat each other's work, and the other cores have tests to run.
 test.each([
-  ['the compiler', 'tsc', ['--noEmit']],
-  ['the compiler, of infra/', 'tsc', ['--noEmit', '-p', 'infra']],
+  ['the compiler', 'tsc', ['--noEmit', '--singleThreaded']],
+  ['the compiler, of infra/', 'tsc', ['--noEmit', '--singleThreaded', '-p', 'infra']],
   ['the search for what nobody uses', 'knip', []],
 ] as const)('%s has nothing to say', async (_what, tool, args) => {
   expect(await complaints(tool, args)).toBe('')

@@ -28,9 +28,14 @@ export async function embedded(options: RaftNodeOptions = {}): Promise<EmbeddedN
   return { ...node, store: patientStore(node.address, options.secret) }
 }
 
+const BARE_ENV = {
+  PATH: `${dirname(process.execPath)}:${process.env['PATH']}`,
+  NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'],
+}
+
 /** `alonce` as a process, until the test ends. */
 export async function started(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Running> {
-  const running = new Running(await program(), args, { PATH: `${dirname(process.execPath)}:${process.env['PATH']}`, ...env })
+  const running = new Running(await program(), args, { ...BARE_ENV, ...env })
   onTestFinished(() => killed(running))
   return running
 }

@@ -39,7 +39,8 @@ async function program(
   ...hidden: readonly string[]
 ): Promise<{ readonly fence: number; readonly loaded: string[] }> {
   const args = [join(import.meta.dirname, 'url.process.ts'), url, ...hidden]
-  const { stdout } = await promisify(execFile)(process.execPath, args, { env: { PATH: process.env['PATH'], NODE_OPTIONS: '' } })
+  const env = { PATH: process.env['PATH'], NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] }
+  const { stdout } = await promisify(execFile)(process.execPath, args, { env })
   return JSON.parse(stdout)
 }
 
