@@ -118,7 +118,10 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
   const startedAt = readClock(plan.store.runtime.clock)
   let key: Call['key'] | undefined
   try {
-    key = onceKey(plan.operation, plan.scope ? { key: plan.key(args), scope: plan.scope(args) } : { key: plan.key(args) })
+    const parts = { key: plan.key(args) }
+    // By itself first: whoever has a key relies on it, though its scope is missing.
+    key = onceKey(plan.operation, parts)
+    if (plan.scope) key = onceKey(plan.operation, { ...parts, scope: plan.scope(args) })
     const fingerprint = plan.fingerprint && fingerprintOf(plan.fingerprint(args), plan.fingerprintVersion)
     const label = plan.label?.(args) ?? context?.awsRequestId
     const traceparent = plan.traceparent?.()

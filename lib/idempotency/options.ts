@@ -25,7 +25,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    * requests can be repeated: records and downstream keys would be others.
    */
   readonly key: (...args: A) => KeyPart
-  /** Tenant or caller: the same key in two scopes is two operations. A function, as `key`; when it returns `undefined`, the key is missing. */
+  /** Tenant or caller: the same key in two scopes is two operations. A function, as `key`; without a value the call is refused. */
   readonly scope?: (...args: A) => KeyPart
   /** Default: `reject` with `KEY_MISSING`. */
   readonly onMissingKey?: 'reject' | 'run-unprotected' | undefined

@@ -217,6 +217,25 @@ describe('Lambda', () => {
     expect([(await handler(post())).status, (await handler(post())).status, charges]).toEqual([429, 409, 1])
   })
 
+  test('I24 a status that is a getter is replayed too', async () => {
+    class Declined {
+      readonly body = 'declined'
+      get statusCode(): number {
+        return 402
+      }
+    }
+    const handler = httpIdempotency(async (_event: object) => new Declined(), options())
+    await handler(httpEvent(sent), context)
+    expect(await handler(httpEvent(sent), context)).toMatchObject({ statusCode: 402, body: 'declined' })
+  })
+
+  test('I28 the copy that Next.js keeps of its cookies is not stored either', async () => {
+    const headers = { 'x-middleware-set-cookie': 'session=secret' }
+    const handler = fetchIdempotency(() => new Response('paid', { headers }), { ...options(), omitHeaders: [] })
+    await handler(post())
+    expect([...(await handler(post())).headers.keys()]).toEqual(['content-type', 'idempotency-replayed'])
+  })
+
   test('a refusal has what a load balancer wants to see', async () => {
     const handler = httpIdempotency(async (_event: object) => expect.unreachable(), options())
     expect(await handler(albEvent({ body: '' }), context)).toMatchObject({

@@ -122,6 +122,8 @@ function without(answer: unknown, omitted: ReadonlySet<string>): unknown {
     Object.fromEntries(Object.entries(headers).filter(([name]) => !omitted.has(name.toLowerCase())))
   return {
     ...rest,
+    // It may be a getter of a class.
+    ...(isStructured(answer) && { statusCode: answer.statusCode }),
     ...(rest.headers ? { headers: kept(rest.headers) } : {}),
     ...(rest.multiValueHeaders ? { multiValueHeaders: kept(rest.multiValueHeaders) } : {}),
   }

@@ -98,7 +98,7 @@ export function planFor({ plan, fingerprint }: HttpSettings, { key, request, ori
   return {
     ...plan,
     key: () => (key.is === 'given' ? key.key : undefined),
-    // With a key, only the scope can be missing. That client relies on its key.
+    // A key such as "null" counts as missing, but that client relies on it.
     onMissingKey: key.is === 'given' ? 'reject' : plan.onMissingKey,
     fingerprint: () => (fingerprint ? unrejected(fingerprint(original, request.body)) : defaultFingerprint(request)),
   }
@@ -130,7 +130,7 @@ function checkedStatuses(given: Partial<ProblemStatuses> | undefined): Partial<P
 }
 
 /** Cookies are one caller's, the others one connection's: a replay with `Transfer-Encoding` and a length can't be read. */
-const NEVER_STORED = ['set-cookie', 'transfer-encoding', 'connection', 'keep-alive']
+const NEVER_STORED = ['set-cookie', 'transfer-encoding', 'connection', 'keep-alive', 'x-middleware-set-cookie']
 
 /** An answer that depends on the caller's permissions or on the moment may be another one next time. */
 const PASSING: ReadonlySet<number> = new Set([401, 403, 407, 408, 409, 423, 425, 429])

@@ -44,6 +44,19 @@ describe.each(backends)('keys on $name', (backend) => {
     expect(a.events).toMatchObject([{ event: 'rejected', code: 'KEY_MISSING' }])
   })
 
+  test('I20 a key whose scope is missing is refused, also where keys are optional: that caller relies on its key', async () => {
+    const s = await stage(backend)
+    const lenient = {
+      store: s.actor().store,
+      operation: 'charge',
+      onMissingKey: 'run-unprotected',
+      onEvent: () => undefined,
+    } as const
+    const charge = makeIdempotent((_id?: string) => 'charged', { ...lenient, key: (id) => id, scope: () => undefined })
+    expect(await s.world.run(outcome(charge('p1')))).toMatchObject({ error: { code: 'KEY_MISSING' } })
+    expect(await s.world.run(charge())).toBe('charged')
+  })
+
   test.each(partlyMissing)('I20 a key that is %s runs unprotected as configured, and is never shared', async (_what, key) => {
     const s = await stage(backend)
     const a = s.actor()
