@@ -74,7 +74,13 @@ export function emit(event: AlonceEvent, onEvent: OnEvent | undefined): void {
   const topic = CHANNELS[event.event]
   if (topic.hasSubscribers) topic.publish(event)
   if (onEvent) callHook('onEvent', () => onEvent(event))
-  else if (WARN.has(event.event)) console.warn(JSON.stringify({ alonce: event.event, ...event }))
+  else if (WARN.has(event.event)) printWarning({ alonce: event.event, ...event })
+}
+
+/** Node ends the process when standard error fails twice, as on a full disk. It may still have results to send. */
+export function printWarning(fields: object): void {
+  if (process.stderr.listenerCount('error') === 0) process.stderr.on('error', () => undefined)
+  console.warn(JSON.stringify(fields))
 }
 
 const warnOf =

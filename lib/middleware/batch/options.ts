@@ -1,5 +1,6 @@
 import { callable, checkOnce, refuseInstance, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
+import { printWarning } from '../../events.ts'
 import { type IdempotencyOptions, type Plan, planOf } from '../../idempotency/options.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
 import { DAY_MS } from '../../records/time.ts'
@@ -70,6 +71,6 @@ export function checkHandler(handler: unknown): void {
 function printing<R>(plan: Plan): (failure: RecordFailure<R>) => void {
   return ({ itemIdentifier, reason, error }) => {
     const { name, message } = error instanceof Error ? error : { name: undefined, message: error && String(error) }
-    console.warn(JSON.stringify({ alonce: 'record-failed', operation: plan.operation, itemIdentifier, reason, name, message }))
+    printWarning({ alonce: 'record-failed', operation: plan.operation, itemIdentifier, reason, name, message })
   }
 }

@@ -52,9 +52,9 @@ describe.each(backends)('keys on $name', (backend) => {
       onMissingKey: 'run-unprotected',
       onEvent: () => undefined,
     } as const
-    const charge = makeIdempotent((_id?: string) => 'charged', { ...lenient, key: (id) => id, scope: () => undefined })
+    const charge = makeIdempotent((_id: string | undefined) => 'charged', { ...lenient, key: (id) => id, scope: () => undefined })
     expect(await s.world.run(outcome(charge('p1')))).toMatchObject({ error: { code: 'KEY_MISSING' } })
-    expect(await s.world.run(charge())).toBe('charged')
+    expect(await s.world.run(charge(undefined))).toBe('charged')
   })
 
   test.each(partlyMissing)('I20 a key that is %s runs unprotected as configured, and is never shared', async (_what, key) => {

@@ -1,0 +1,10 @@
+import { once } from 'node:events'
+import { setImmediate as turn } from 'node:timers/promises'
+import { withIdempotency } from 'alonce'
+import { memoryStore } from 'alonce/memory'
+
+/** Makes Alonce warn several times, once nobody reads its standard error any more. */
+await once(process.stdin.resume(), 'end')
+const options = { store: memoryStore(), operation: 'pay', key: undefined, onMissingKey: 'run-unprotected' } as const
+for (let warnings = 0; warnings < 5; warnings++) await withIdempotency(options, () => turn())
+console.log('alive')
