@@ -271,8 +271,8 @@ export const throughClient =
  * take a twentieth of each call.
  */
 function ownClient(config: DynamoDBClientConfig): Client {
-  // Without it the SDK never reads its credentials file again, which somebody may keep fresh.
-  const files = { ignoreCache: true }
+  // The SDK would never read its credentials file again, which somebody may keep fresh. For its retry mode it need not.
+  const files = { ignoreCache: true, retryMode: 'standard' }
   const client = new DynamoDBClient({ ...files, ...config, maxAttempts: 1, cacheMiddleware: true }) as unknown as SdkClient
   const { requestHandler } = client.config
   const noting: Middleware = (next) => (args) => {
