@@ -222,7 +222,7 @@ export class Attempt {
     // Another attempt would take a step again that is still under way: a charge beside one that has failed.
     const isSettled = await this.checkpoints.settle()
     if (!isSettled) this.#leave('still-running')
-    else if (this.#mustStayHeld() || this.checkpoints.hasFinalError) this.#leave('unknown')
+    else if (this.#mustStayHeld() || this.checkpoints.failedForGood.size > 0) this.#leave('unknown')
     else await this.#sendAbandon(code, error)
   }
 

@@ -21,15 +21,10 @@ const NO_OUTCOME = '!:'
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
 
-interface Sending {
-  readonly timing?: Timing
-  readonly patienceMs?: number
-}
-
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */
 export class Checkpoints {
-  /** Under a hold: a step has failed in a way after which it must not run again. */
-  hasFinalError = false
+  /** Under a hold: the steps whose errors are final, so that no other attempt may take them. */
+  readonly failedForGood: Set<string> = new Set()
   readonly #claim: Claim
   /** The steps that have failed, and of which nobody knows what they have done. */
   readonly #unknown = new Set<string>()
@@ -102,18 +97,13 @@ export class Checkpoints {
     return this.#unsent.size === 0 && (this.#own.size === 0 || this.#claim.lease.end === undefined)
   }
 
-  /**
-   * Sends what an outage has missed, for as long as a lease. What comes next may rest on it, and another attempt would decide otherwise.
-   *
-   * @throws AlonceError of the store; LeaseEndedError
-   */
+  /** Sends what an outage has missed: another attempt would take these steps again, and might decide otherwise. @throws AlonceError */
   async catchUp(): Promise<void> {
     for (const [name, text] of this.#unsent) {
-      await this.#send(name, text, { patienceMs: this.#claim.call.plan.leaseMs }).catch((error) => {
+      await this.#send(name, text).catch((error) => {
         if (!isUnstorable(error)) throw error
       })
     }
-    this.#claim.lease.assertHeld()
   }
 
   /** What earlier attempts have left, as values. */
@@ -130,15 +120,15 @@ export class Checkpoints {
   }
 
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
-    if (this.#unsent.size > 0) await this.catchUp()
     const value = await resultOf(fn).catch(async (error) => {
       if (this.#claim.call.plan.hold) {
         const policy = this.#claim.policyFor(error)
         if (policy === 'hold') this.#unknown.add(name)
-        if (policy === 'store') this.hasFinalError = true
+        if (policy === 'store') this.failedForGood.add(name)
       } else if (hasRun(error)) await this.#saveInstead(name, NO_OUTCOME)
       throw error
     })
+    this.failedForGood.delete(name)
     const kept = await this.#save(name, value)
     this.#claim.lease.look()
     return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
@@ -154,10 +144,11 @@ export class Checkpoints {
     const timing = this.#claim.startTiming()
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
-      const stored = await this.#send(name, text, { timing })
+      const stored = await this.#send(name, text, timing)
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
+      await this.catchUp().catch(() => undefined) // an event has told of them, and the next one tries again
       return stored === text ? undefined : stored
     } catch (error) {
       if (isUnstorable(error)) await this.#saveInstead(name, NO_VALUE)
@@ -172,13 +163,13 @@ export class Checkpoints {
   }
 
   /** Resolves to the text that the record has now. */
-  async #send(name: string, text: string, { timing = this.#claim.startTiming(), patienceMs }: Sending = {}): Promise<string> {
+  async #send(name: string, text: string, timing: Timing = this.#claim.startTiming()): Promise<string> {
     const { call, lease, owner } = this.#claim
     const { plan, key } = call
     const retainMs = plan.hold ? undefined : plan.retainMs
     const command = { type: 'once.checkpoint', key, owner, name, value: text, retainMs } as const
     const reply = await this.#claim
-      .sendUntilAnswered(timing, (options) => plan.store.execute(command, options), patienceMs)
+      .sendUntilAnswered(timing, (options) => plan.store.execute(command, options))
       .catch((error) => {
         this.#unsent.set(name, text)
         throw error

@@ -120,8 +120,8 @@ export class Claim {
   }
 
   /** Sends until there is an answer, as long as the lease, the invocation and the caller's patience allow. */
-  sendUntilAnswered<R>(timing: Timing, send: (options: SendOptions) => Promise<R>, patienceMs?: number): Promise<R> {
-    return new Delivery(this, timing, send).whileAwaited(false, patienceMs)
+  sendUntilAnswered<R>(timing: Timing, send: (options: SendOptions) => Promise<R>): Promise<R> {
+    return new Delivery(this, timing, send).whileAwaited()
   }
 }
 
@@ -149,9 +149,9 @@ export class Delivery<R> {
    * As long as the lease, the invocation and the caller's patience allow. `isSentOn`: `whileOurs` follows, so it can afford to wait behind
    * results that are late.
    */
-  whileAwaited(isSentOn = false, patienceMs = PATIENCE_MS): Promise<R> {
+  whileAwaited(isSentOn = false): Promise<R> {
     const { lease, call } = this.#claim
-    const untilMs = this.#timing.startedAt.monotonic + patienceMs
+    const untilMs = this.#timing.startedAt.monotonic + PATIENCE_MS
     const leftMs = (now: ClockReading): number =>
       call.limit.spareMs(Math.min(untilMs - now.monotonic, lease.recordLeftMs(now)), now)
     const send = (sentAt = this.#now()): Promise<R> => this.#sendOnce(sentAt, call.limit.requestMs(sentAt))

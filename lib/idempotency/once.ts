@@ -18,7 +18,7 @@ import { recall } from './result-encoding.ts'
 export interface WithIdempotencyOptions extends Omit<IdempotencyOptions<[]>, 'key' | 'scope'> {
   /** Names the request: a value, an array of parts, or a function. A part that is `undefined` or `null` is a missing key. */
   readonly key: KeyPart | (() => KeyPart)
-  /** Tenant or caller: the same key in two scopes is two operations. When given, `undefined` is a missing key. */
+  /** Tenant or caller: the same key in two scopes is two operations. When given, `undefined` is refused. */
   readonly scope?: KeyPart | (() => KeyPart)
   /** Lambda's context, for the invocation's remaining time. */
   readonly context?: LambdaContext | undefined

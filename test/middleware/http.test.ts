@@ -236,6 +236,19 @@ describe('Lambda', () => {
     expect([...(await handler(post())).headers.keys()]).toEqual(['content-type', 'idempotency-replayed'])
   })
 
+  test('a step that has failed for good and then succeeded keeps no hold', async () => {
+    let runs = 0
+    const app = async (): Promise<Response> => {
+      const { checkpoint } = currentOperation()
+      await checkpoint('charge', () => Promise.reject(new Error('declined'))).catch(() =>
+        checkpoint('charge', () => 'other card'),
+      )
+      return new Response('', { status: ++runs === 1 ? 429 : 201 })
+    }
+    const handler = fetchIdempotency(app, { ...options(), onCrash: 'hold', onError: 'store' })
+    expect([(await handler(post())).status, (await handler(post())).status]).toEqual([429, 201])
+  })
+
   test('a refusal has what a load balancer wants to see', async () => {
     const handler = httpIdempotency(async (_event: object) => expect.unreachable(), options())
     expect(await handler(albEvent({ body: '' }), context)).toMatchObject({

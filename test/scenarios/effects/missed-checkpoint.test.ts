@@ -7,10 +7,7 @@ import { type Actor, outcome, stage } from '../idempotency/stage.ts'
 const never = new Promise<never>(() => undefined)
 
 describe.each(backends)('a checkpoint that an outage has missed, on $name', (backend) => {
-  test.each([
-    ['shorter than the lease', 25_000, ['refund']],
-    ['longer than the lease', 90_000, ['ship']],
-  ])('I11 no later step rests on it unless it is stored: an outage %s', async (_, awayMs, expected) => {
+  test('I11 it is stored once the store answers again: the next attempt decides alike', async () => {
     const s = await stage(backend)
     const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
     const effects = new Set<string>()
@@ -23,15 +20,32 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     void outcome(
       order(a, () => {
         a.wire.cut('throttle')
-        void sleep(a.client.timer, awayMs).then(() => a.wire.heal())
+        void sleep(a.client.timer, 15_000).then(() => a.wire.heal())
         return false
       }),
     )
-    await s.world.advance(100_000)
+    await s.world.advance(30_000)
     a.client.kill()
     await s.world.advance(70_000)
     await s.world.run(order(b, () => true))
-    expect([...effects]).toEqual(expected)
+    expect([...effects]).toEqual(['refund'])
+  })
+
+  test('I11 later steps do not wait for it: an outage longer than the lease costs no second charge', async () => {
+    const s = await stage(backend)
+    const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
+    const effects: string[] = []
+    const order = (actor: Actor): Promise<unknown> =>
+      withIdempotency({ store: actor.store, operation: 'order', key: 1, onEvent: actor.onEvent }, async ({ checkpoint }) => {
+        await checkpoint('charge', () => effects.push('charge') && a.wire.cut('throttle'))
+        await checkpoint('ship', () => effects.push('ship'))
+      })
+    void outcome(order(a))
+    await s.world.advance(90_000)
+    a.wire.heal()
+    await s.world.advance(60_000)
+    await s.world.run(order(b))
+    expect(effects).toEqual(['charge', 'ship'])
   })
 
   test('I59 what reconcile has noted is stored before the crashed attempt is forgotten', async () => {
