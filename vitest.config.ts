@@ -1,14 +1,23 @@
-import { defineConfig } from 'vitest/config'
+import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { defineConfig, type ViteUserConfig } from 'vitest/config'
 import { PATIENCE_MS, TIMEOUT_MS } from './test/support/patience.ts'
+import { SlowFirst } from './test/support/slow-first.ts'
 import { standardDecorators } from './test/support/standard-decorators.ts'
 
-export default defineConfig({
+const files = globSync('test/**/*.test.ts', { cwd: import.meta.dirname, exclude: ['**/node_modules'] })
+const replacesModules = (file: string): boolean =>
+  /\bvi\.(mock|doMock|resetModules)\(/.test(readFileSync(join(import.meta.dirname, file), 'utf8'))
+
+/** Our sources, but for the tests themselves and what has decorators. */
+const SOURCES = /^(?!.*(node_modules|decorat[^/]*$|\.test\.ts$)).*\.ts$/
+
+const project = (test: ViteUserConfig['test']): ViteUserConfig => ({
   plugins: [standardDecorators],
   resolve: { conditions: ['@alonce/source'] },
   ssr: { resolve: { conditions: ['@alonce/source'] } },
   test: {
     fsModuleCache: true,
-    include: ['test/**/*.test.ts'],
     testTimeout: TIMEOUT_MS,
     hookTimeout: TIMEOUT_MS,
     expect: { poll: { timeout: PATIENCE_MS } },
@@ -16,6 +25,20 @@ export default defineConfig({
     maxWorkers: 3,
     // Those that run at once wait for leases, not for the processor.
     maxConcurrency: 10,
-    globalSetup: ['test/support/dynamodb-setup.ts', 'test/support/servers-setup.ts'],
+    ...test,
   },
 })
+
+// Sources that Node loads itself take a fifth less processor time. Only those that Vite loads can be replaced, by a test or by a mutant.
+const projects = [
+  project({ name: 'node', include: files.filter((file) => !replacesModules(file)), server: { deps: { external: [SOURCES] } } }),
+  project({ name: 'vite', include: files.filter(replacesModules) }),
+]
+
+export default defineConfig(({ mode }) =>
+  project({
+    ...(mode === 'mutants' ? { include: files } : { projects }),
+    globalSetup: ['test/support/dynamodb-setup.ts', 'test/support/servers-setup.ts'],
+    sequence: { sequencer: SlowFirst },
+  }),
+)
