@@ -1,7 +1,7 @@
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 
 /** Short files whose tests take long: they start programs, or many worlds. */
-const SLOW = /\/test\/(scripts|package|demo|integration|infra|simulation|conformance)\//
+const SLOW = /\/test\/(scripts|package|demo|integration|infra|simulation|conformance|server)\//
 
 /** On a new machine vitest takes the largest files first, and the run would end with a slow one and an idle core. */
 export class SlowFirst extends BaseSequencer {
