@@ -1,6 +1,6 @@
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { defineConfig } from 'vitest/config'
+import { defineConfig, type ViteUserConfig } from 'vitest/config'
 import { PATIENCE_MS, TIMEOUT_MS } from './test/support/patience.ts'
 import { SlowFirst } from './test/support/slow-first.ts'
 import { standardDecorators } from './test/support/standard-decorators.ts'
@@ -12,18 +12,11 @@ const replacesModules = (file: string): boolean =>
 /** Our sources, but for the tests themselves, and for what has decorators or imports them: Node knows none. */
 const SOURCES = /^(?!.*(node_modules|\.test\.ts$|decorated[^/]*$|idempotency\/entrances)).*\.ts$/
 
-// Sources that Node loads itself take a fifth less processor time. Only those that Vite loads can be replaced, by a test or by a mutant.
-const projects = [
-  { test: { name: 'node', include: files.filter((file) => !replacesModules(file)), server: { deps: { external: [SOURCES] } } } },
-  { test: { name: 'vite', include: files.filter(replacesModules) } },
-]
-
-export default defineConfig(({ mode }) => ({
+const project = (test: ViteUserConfig['test']): ViteUserConfig => ({
   plugins: [standardDecorators],
   resolve: { conditions: ['@alonce/source'] },
   ssr: { resolve: { conditions: ['@alonce/source'] } },
   test: {
-    ...(mode === 'mutants' ? { include: files } : { projects }),
     fsModuleCache: true,
     testTimeout: TIMEOUT_MS,
     hookTimeout: TIMEOUT_MS,
@@ -32,7 +25,21 @@ export default defineConfig(({ mode }) => ({
     maxWorkers: 3,
     // Those that run at once wait for leases, not for the processor.
     maxConcurrency: 10,
-    sequence: { sequencer: SlowFirst },
-    globalSetup: ['test/support/dynamodb-setup.ts', 'test/support/servers-setup.ts'],
+    ...test,
   },
-}))
+})
+
+// Sources that Node loads itself take a fifth less processor time. Only those that Vite loads can be replaced, by a test or by a mutant.
+const projects = [
+  project({ name: 'node', include: files.filter((file) => !replacesModules(file)), server: { deps: { external: [SOURCES] } } }),
+  project({ name: 'vite', include: files.filter(replacesModules) }),
+  // Or they would share one server, and with it what is external.
+].map((one) => ({ ...one, extends: false as const }))
+
+export default defineConfig(({ mode }) =>
+  project({
+    ...(mode === 'mutants' ? { include: files } : { projects }),
+    globalSetup: ['test/support/dynamodb-setup.ts', 'test/support/servers-setup.ts'],
+    sequence: { sequencer: SlowFirst },
+  }),
+)
