@@ -42,7 +42,7 @@ export async function openRunner(): Promise<Runner> {
   } as const
   // The cache on disk would hand out modules without their mutant.
   const options = { watch: false, reporters: [{}], silent: true, maxWorkers: 1, bail: 1, fsModuleCache: false }
-  const vitest = await createVitest({ ...options, mode: 'mutants' }, { plugins: [plugin] })
+  const vitest = await createVitest(options, { plugins: [plugin] })
   await vitest.standalone()
 
   function plant(mutant: Mutant | undefined): void {

@@ -64,7 +64,7 @@ export const everyBackend: readonly Backend[] = [
 ]
 
 /** One more would find nothing new in most runs: these differ from others only in how they read and write a row, which has its own tests. */
-const TYPICAL = ['memory', 'postgres', 'postgres as PGlite', 'raft', 'dynamodb']
+const TYPICAL = ['memory', 'sqlite', 'postgres', 'postgres as PGlite', 'raft', 'dynamodb']
 
 /** The stores that scenarios run on. `npm run test:stores` takes every one. */
 export const backends: readonly Backend[] =
