@@ -31,9 +31,9 @@ const SPARED_CONNECTIONS = 3
 
 /**
  * A former primary keeps its connections, and only a new one leads to its successor. Before Redis 7, a script's error has words in front.
- * In cluster mode it says MOVED.
+ * In cluster mode it says MOVED. One that has not heard of its successor says NOREPLICAS, if `min-replicas-to-write` is set.
  */
-const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|^MOVED /.test(error.message)
+const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|NOREPLICAS|^MOVED /.test(error.message)
 
 export async function withPg(connectionString: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('pg').catch(ifMissing('pg'))

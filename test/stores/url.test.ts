@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type pg from 'pg'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
-import { acquireLock, withIdempotency } from '../../lib/index.ts'
+import { acquireLock, withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { notInstalled, withIoredis, withNodeRedis, withPg, withPostgres } from '../../lib/stores/clients.ts'
 import { askOf } from '../../lib/stores/postgres/client.ts'
@@ -330,6 +330,24 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
     await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
     to.port = new URL(serverUrl(isRedis ? 'redis' : 'postgres')).port
     expect(await rowStore(rows, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 }).read(lockKey('none'))).toBeUndefined()
+    await close()
+    network.close()
+  })
+
+  test.each([
+    ['ioredis', withIoredis],
+    ['redis', withNodeRedis],
+  ])('%s, if it knows only that its replica has gone', async (name, connected) => {
+    const former = await startRedis(['--min-replicas-to-write', '1'])
+    onTestFinished(() => former.stop())
+    const to = new URL(former.url)
+    const network = await silentNetwork(to)
+    const { client, close } = (await connected(network.url, 60_000)) ?? notInstalled(name, name)
+    const rows = redisRows({ client, prefix: 'by-url:' })
+    await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    to.port = new URL(serverUrl('redis')).port
+    const store = rowStore(rows, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
+    expect(await withLock({ store, key: `successor of ${name}` }, () => 'held')).toBe('held')
     await close()
     network.close()
   })
