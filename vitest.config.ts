@@ -9,6 +9,7 @@ export default defineConfig({
   test: {
     fsModuleCache: true,
     include: ['test/**/*.test.ts'],
+    tags: [{ name: 'slow', description: 'Left out by `npm test`, which has ten minutes. `npm run test:all` runs them.' }],
     testTimeout: TIMEOUT_MS,
     hookTimeout: TIMEOUT_MS,
     expect: { poll: { timeout: PATIENCE_MS } },

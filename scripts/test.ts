@@ -1,8 +1,9 @@
 /**
- * `npm test`: everything that holds this repository to account, and a last line `N passed, N failed`.
+ * `npm test`: what holds this repository to account within ten minutes, and a last line `N passed, N failed`.
  *
  * Arguments go on to vitest (`npm test -- test/lock`); `--long` (`npm run test:long`) multiplies storms and random runs; `--every-store`
- * (`npm run test:stores`) runs the scenarios on every store, and not on one of each kind.
+ * (`npm run test:stores`) runs the scenarios on every store, and not on one of each kind. With either, or with `--all` (`npm run test:all`),
+ * the tests with the tag `slow` run too.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -24,10 +25,12 @@ interface FileReport {
 
 const args = process.argv.slice(2)
 const flags: Record<string, string> = { '--long': 'ALONCE_LONG', '--every-store': 'ALONCE_EVERY_STORE' }
+const rest = args.filter((argument) => argument !== '--all' && !(argument in flags))
+const withSlow = rest.length < args.length
 const folder = mkdtempSync(join(tmpdir(), 'alonce-test-'))
 const reportFile = join(folder, 'report.json')
 
-const status = await vitest(args.filter((argument) => !(argument in flags)))
+const status = await vitest(withSlow ? rest : ['--tags-filter=!slow', ...rest])
 const counts = count(readReport(), status)
 rmSync(folder, { recursive: true, force: true })
 
@@ -41,16 +44,17 @@ for (const name of ['postgres', 'pgbouncer', 'redis', 'mariadb'] as const) {
   const reason = missing(name)
   if (reason !== undefined) console.log(`Tests on ${name} did not run: ${reason}`)
 }
+if (!withSlow) console.log('Tests with the tag "slow" did not run. Before a release, run: npm run test:all')
 console.log(`${counts.passed} passed, ${counts.failed} failed${counts.skipped > 0 ? `, ${counts.skipped} skipped` : ''}`)
 process.exitCode = counts.failed > 0 || counts.passed === 0 || java === undefined ? 1 : 0
 
-async function vitest(rest: readonly string[]): Promise<number> {
+async function vitest(more: readonly string[]): Promise<number> {
   const cli = join(import.meta.dirname, '../node_modules/vitest/vitest.mjs')
   const reporters = ['--reporter=default', '--reporter=json', `--outputFile.json=${reportFile}`]
   const set = args.flatMap((argument) => (flags[argument] === undefined ? [] : [[flags[argument], '1']]))
   const env = { ...process.env, ...Object.fromEntries(set) }
   // In a group of its own: with it ends whatever the tests have started, also when they are interrupted.
-  const child = spawn(process.execPath, [cli, 'run', ...reporters, ...rest], {
+  const child = spawn(process.execPath, [cli, 'run', ...reporters, ...more], {
     stdio: ['ignore', 'inherit', 'inherit'],
     env,
     detached: true,

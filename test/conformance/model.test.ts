@@ -4,7 +4,7 @@ import type { Command, ReplyTo, SendOptions } from '../../lib/records/command.ts
 import { memoryStore } from '../../lib/stores/memory.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
-import { type Backend, everyBackend } from '../support/backends.ts'
+import { type Backend, everyBackend, slowOnServers } from '../support/backends.ts'
 import { World } from '../support/world.ts'
 import { type Kind, modelScripts } from './model-script.ts'
 import { ModelStage } from './model-stage.ts'
@@ -30,6 +30,7 @@ describe.each(everyBackend)('$name does what the pure functions permit', (backen
   describe.each(seeds(FIXED_SEED))('$title', ({ seed }) => {
     test.each(['lock', 'more locks', 'once'] as const)(
       'V1-V7 random %s commands, lost and repeated, over leases that end',
+      seed === FIXED_SEED ? {} : slowOnServers(backend),
       async (kind) => {
         const runs = (RUNS[backend.name] ?? 20) / (seed === FIXED_SEED ? 1 : 2)
         const { counts } = await compare(backend, kind, { seed, numRuns: effort(runs) })

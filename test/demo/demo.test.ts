@@ -7,14 +7,7 @@ import { demo, startDemo } from './run-demo.ts'
 /** Few payments are enough: their faults hit between the charge and the completion. */
 const SMALL = ['--payments', '6', '--seed', '20260115']
 
-/** Started first and checked last, because it mostly waits for leases to end. */
-const onDynamodb =
-  javaVersion() === undefined ? undefined : demo('--store', 'dynamodb-local', '--payments', '3', '--seed', '20260115')
-
-const unprotectedOnDynamodb =
-  javaVersion() === undefined
-    ? undefined
-    : () => demo('--unprotected', '--store', 'dynamodb-local', '--payments', '1', '--seed', '20260115')
+const onDynamodb = (...args: readonly string[]) => demo('--store', 'dynamodb-local', '--seed', '20260115', ...args)
 
 test('functions/payments with faults: no double charges, and status 0', async () => {
   const { status, stdout, stderr, lastLine } = await demo(...SMALL)
@@ -74,9 +67,9 @@ test('When the demo is interrupted, its workers end, also the frozen ones', asyn
   await expect.poll(() => workers.filter(isAlive)).toEqual([])
 })
 
-test('All functions on DynamoDB Local: no double charges, and status 0', async ({ skip }) => {
-  if (!onDynamodb) return skip(JAVA_MISSING)
-  const { status, stdout, stderr, lastLine } = await onDynamodb
+test('All functions on DynamoDB Local: no double charges, and status 0', { tags: 'slow' }, async ({ skip }) => {
+  skip(javaVersion() === undefined, JAVA_MISSING)
+  const { status, stdout, stderr, lastLine } = await onDynamodb('--payments', '3')
   expect(stderr).toBe('')
   expect(lastLine).toBe('double charges: 0')
   expect(status).toBe(0)
@@ -89,9 +82,9 @@ test('All functions on DynamoDB Local: no double charges, and status 0', async (
   )
 })
 
-test('Without Alonce on DynamoDB Local: double bookings and a wrong settlement', async ({ skip }) => {
-  if (!unprotectedOnDynamodb) return skip(JAVA_MISSING)
-  const { status, stdout } = await unprotectedOnDynamodb()
+test('Without Alonce on DynamoDB Local: double bookings and a wrong settlement', { tags: 'slow' }, async ({ skip }) => {
+  skip(javaVersion() === undefined, JAVA_MISSING)
+  const { status, stdout } = await onDynamodb('--unprotected', '--payments', '1')
   expect(stdout).toMatch(/double bookings: [1-9]\d*$/m)
   expect(stdout).toMatch(/wrong settlements: [1-9]\d*$/m)
   expect(status).toBe(1)

@@ -22,7 +22,7 @@ interface Ran {
  * Runs the real `cdk` with the stack of `infra/app.ts` against a simulated AWS endpoint (AWS_ENDPOINT_URL). The tests depend on
  * each other, in this order.
  */
-describe('cdk with a simulated AWS endpoint', () => {
+describe('cdk with a simulated AWS endpoint', { tags: 'slow' }, () => {
   const aws = new AwsEndpoint()
   const folder = mkdtempSync(join(tmpdir(), 'alonce-cdk-'))
   /** The output of `cdk synth`, for the later commands. */

@@ -10,9 +10,12 @@ const root = join(import.meta.dirname, '../..')
 test.each([
   ['the compiler', 'tsc', ['--noEmit', '--singleThreaded']],
   ['the compiler, of infra/', 'tsc', ['--noEmit', '--singleThreaded', '-p', 'infra']],
-  ['the search for what nobody uses', 'knip', []],
 ] as const)('%s has nothing to say', async (_what, tool, args) => {
   expect(await complaints(tool, args)).toBe('')
+})
+
+test('the search for what nobody uses has nothing to say', { tags: 'slow' }, async () => {
+  expect(await complaints('knip', [])).toBe('')
 })
 
 // In one run: each reads the types of the whole project.

@@ -16,7 +16,7 @@ const chaos = (...args: readonly string[]): Promise<string> =>
     dieTogether(execFile(process.execPath, all, (error, out, err) => (error ? reject(new Error(out + err)) : resolve(out))))
   })
 
-test('a minute of every fault on three members shows no anomaly', async () => {
+test('a minute of every fault on three members shows no anomaly', { tags: 'slow' }, async () => {
   const summary = await chaos()
   expect(summary).toContain('No anomaly.')
   expect(summary).toMatch(/[1-9]\d* holds, [1-9]\d* payments/)

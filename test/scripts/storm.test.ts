@@ -29,7 +29,7 @@ else {
     expect(await storm(size)).toMatchObject({ ...size, doubled: 0, lost: 0 })
   })
 
-  test('the same storm doubles payments that are selected, charged and then marked as processed', async () => {
+  test('the same storm doubles payments that are selected, charged and then marked as processed', { tags: 'slow' }, async () => {
     expect((await storm({ payments: 600, kills: 30 }, '--unprotected')).doubled).toBeGreaterThan(0)
   })
 }

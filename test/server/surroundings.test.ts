@@ -46,7 +46,7 @@ test('a release that is too old stops and says so; the newer one goes on with it
   await expect.poll(() => statusOf(b)).toMatchObject({ status: 'ready', records: 1, versions: { rules: 2 } })
 })
 
-test('R1 a majority that was taken for lost comes back after a recovery, and stops', async () => {
+test('R1 a majority that was taken for lost comes back after a recovery, and stops', { tags: 'slow' }, async () => {
   const [a, b, c] = (await three()).members
   for (const { running } of [b, c]) running.signal('SIGSTOP')
   await killed(a.running)

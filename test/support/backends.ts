@@ -69,3 +69,8 @@ const TYPICAL = ['memory', 'sqlite', 'postgres', 'postgres as PGlite', 'raft', '
 /** The stores that scenarios run on. `npm run test:stores` takes every one. */
 export const backends: readonly Backend[] =
   process.env['ALONCE_EVERY_STORE'] === '1' ? everyBackend : everyBackend.filter(({ name }) => TYPICAL.includes(name))
+
+/** Options for a test of very many requests: `npm test` runs it only on the stores that need no server. */
+export const slowOnServers = ({ name }: Backend): { tags: string[] } => ({
+  tags: name === 'memory' || name === 'sqlite' ? [] : ['slow'],
+})

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { acquireLock, type KeyPart, tryAcquireLock, withLock } from '../../../lib/index.ts'
 import { lockKey } from '../../../lib/records/key.ts'
 import { sleep } from '../../../lib/runtime.ts'
-import { backends } from '../../support/backends.ts'
+import { backends, slowOnServers } from '../../support/backends.ts'
 import { distant, overriding, type Stills } from './distant.ts'
 import { errorOf, LEASE_MS, SURELY_OVER_MS, setUp } from './setting.ts'
 
@@ -43,24 +43,36 @@ describe.each(backends)('contention, on $name', (backend) => {
     }
   }
 
-  test('L13 100 contenders who hold for 500 ms each: nobody starves, at most 4 writes and 45 reads a grant', async () => {
-    const { writes, reads, share } = await drain({ holdMs: 500 })
-    expect(writes).toBeLessThanOrEqual(4)
-    expect(reads).toBeLessThanOrEqual(45)
-    expect(share).toBeGreaterThanOrEqual(1 / 1.1)
-  })
+  test(
+    'L13 100 contenders who hold for 500 ms each: nobody starves, at most 4 writes and 45 reads a grant',
+    slowOnServers(backend),
+    async () => {
+      const { writes, reads, share } = await drain({ holdMs: 500 })
+      expect(writes).toBeLessThanOrEqual(4)
+      expect(reads).toBeLessThanOrEqual(45)
+      expect(share).toBeGreaterThanOrEqual(1 / 1.1)
+    },
+  )
 
-  test('L13 100 contenders who hold for 20 ms each: nobody starves, at most 5 writes a grant', async () => {
-    const { writes, share } = await drain({ holdMs: 20 })
-    expect(writes).toBeLessThanOrEqual(5)
-    expect(share).toBeGreaterThanOrEqual(0.5)
-  })
+  test(
+    'L13 100 contenders who hold for 20 ms each: nobody starves, at most 5 writes a grant',
+    slowOnServers(backend),
+    async () => {
+      const { writes, share } = await drain({ holdMs: 20 })
+      expect(writes).toBeLessThanOrEqual(5)
+      expect(share).toBeGreaterThanOrEqual(0.5)
+    },
+  )
 
-  test('L13 contenders, and a store that stands still now and then: not all write when it goes on', async () => {
-    const contenders = backend.name === 'memory' ? CONTENDERS : 25
-    const { writes } = await drain({ contenders, holdMs: 500, stills: { forMs: 300, everyMs: 1700 } })
-    expect(writes).toBeLessThanOrEqual(4)
-  })
+  test(
+    'L13 contenders, and a store that stands still now and then: not all write when it goes on',
+    slowOnServers(backend),
+    async () => {
+      const contenders = backend.name === 'memory' ? CONTENDERS : 25
+      const { writes } = await drain({ contenders, holdMs: 500, stills: { forMs: 300, everyMs: 1700 } })
+      expect(writes).toBeLessThanOrEqual(4)
+    },
+  )
 
   test('L12 a waiter that knows when a dead holder’s lease ends takes over soon after, and does not look ever more often before', async () => {
     const { world, process } = await setUp(backend)

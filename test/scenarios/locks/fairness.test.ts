@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { acquireLock, releaseAll, tryAcquireLock, withLock } from '../../../lib/index.ts'
 import { sleep } from '../../../lib/runtime.ts'
 import type { Store } from '../../../lib/stores/store.ts'
-import { type Backend, backends } from '../../support/backends.ts'
+import { type Backend, backends, slowOnServers } from '../../support/backends.ts'
 import { distant, overriding } from './distant.ts'
 import { errorOf, LEASE_MS, names, type Process, SURELY_OVER_MS, setUp } from './setting.ts'
 
@@ -20,6 +20,7 @@ const crowdOf = ({ name }: Backend): number => (name === 'memory' ? 100 : 25)
 describe.each(backends)('fair locks, on $name', (backend) => {
   test.each([20, 500])(
     'L13 fair: contenders who hold for %d ms each are served in the order of arrival, with 3 writes a grant',
+    slowOnServers(backend),
     async (holdMs) => {
       const { world, process, shared } = await setUp(backend)
       const crowd = Array.from({ length: crowdOf(backend) }, () => process())
@@ -51,19 +52,25 @@ describe.each(backends)('fair locks, on $name', (backend) => {
     },
   )
 
-  test('L13 fair: a crowd that comes at once, to a lock that nobody has had: one refused write more for each', async () => {
-    const { world, process, shared } = await setUp(backend)
-    const crowd = Array.from({ length: crowdOf(backend) }, () => process())
-    const since = world.now
-    const runs = crowd.map((one) =>
-      withLock({ ...fair(one), store: distant(one.store, 5), waitMs: 600_000 }, () => sleep(one.client.timer, 500)),
-    )
-    await world.run(Promise.all(runs))
-    // Where a store is asked by conditional writes, a refusal comes first: the lock looked free to all.
-    expect(costsOf(crowd).mostWrites).toBeLessThanOrEqual(shared.byVersion ? 6 : backend.name === 'memory' ? 3 : 4)
-    expect(crowd.flatMap(({ wire }) => wire.sent).filter((type) => type === 'read').length / crowd.length).toBeLessThanOrEqual(40)
-    expect((crowd.length * 500) / (world.now - since)).toBeGreaterThanOrEqual(0.9)
-  })
+  test(
+    'L13 fair: a crowd that comes at once, to a lock that nobody has had: one refused write more for each',
+    slowOnServers(backend),
+    async () => {
+      const { world, process, shared } = await setUp(backend)
+      const crowd = Array.from({ length: crowdOf(backend) }, () => process())
+      const since = world.now
+      const runs = crowd.map((one) =>
+        withLock({ ...fair(one), store: distant(one.store, 5), waitMs: 600_000 }, () => sleep(one.client.timer, 500)),
+      )
+      await world.run(Promise.all(runs))
+      // Where a store is asked by conditional writes, a refusal comes first: the lock looked free to all.
+      expect(costsOf(crowd).mostWrites).toBeLessThanOrEqual(shared.byVersion ? 6 : backend.name === 'memory' ? 3 : 4)
+      expect(crowd.flatMap(({ wire }) => wire.sent).filter((type) => type === 'read').length / crowd.length).toBeLessThanOrEqual(
+        40,
+      )
+      expect((crowd.length * 500) / (world.now - since)).toBeGreaterThanOrEqual(0.9)
+    },
+  )
 
   test('L27 L13 fair: the releasing write hands over, and the next one claims a whole lease before its code runs', async () => {
     const { world, process, record } = await setUp(backend)
