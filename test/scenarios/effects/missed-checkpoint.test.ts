@@ -31,6 +31,33 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     expect([...effects]).toEqual(['refund'])
   })
 
+  test.each([
+    ['retry', ['refund', 'ship']],
+    ['hold', ['refund']],
+  ] as const)(
+    'I11 if the process ends before the store is back, only a hold keeps the decision: onCrash %s',
+    async (onCrash, expected) => {
+      const s = await stage(backend)
+      const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
+      const effects: string[] = []
+      const order = ({ store, onEvent }: Actor, lookAtStock: () => boolean): Promise<unknown> =>
+        withIdempotency({ store, operation: 'order', key: 1, onCrash, onEvent }, async ({ checkpoint }) => {
+          const step = (await checkpoint('in-stock', lookAtStock)) ? 'ship' : 'refund'
+          await checkpoint(step, () => void effects.push(step))
+        })
+      const soldOut = (): boolean => {
+        a.wire.cut('throttle')
+        return false
+      }
+      void outcome(order(a, soldOut))
+      await s.world.advance(25_000)
+      a.client.kill()
+      await s.world.advance(70_000)
+      await s.world.run(outcome(order(b, () => true)))
+      expect(effects).toEqual(expected)
+    },
+  )
+
   test('I11 later steps do not wait for it: an outage longer than the lease costs no second charge', async () => {
     const s = await stage(backend)
     const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
