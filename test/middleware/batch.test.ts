@@ -139,6 +139,17 @@ describe('failures are told', () => {
     ])
   })
 
+  test.each([
+    ['with a message', { name: 'Declined', message: 'no funds', card: '4242' }, { name: 'Declined', message: 'no funds' }],
+    ['without a prototype', Object.create(null), {}],
+  ])('also a thrown object %s, of which nothing else is printed', async (_, thrown, told) => {
+    const warn = vi.spyOn(console, 'warn').mockImplementation(() => undefined)
+    await failing(thrown)({ Records: [message('o1')] }, context)
+    expect(warn.mock.calls.map(([line]) => JSON.parse(line as string))).toEqual([
+      { alonce: 'record-failed', operation: 'ship', itemIdentifier: 'm-o1', reason: 'failed', ...told },
+    ])
+  })
+
   test('to a listener, whose own error changes nothing', async () => {
     const warning = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
     const onRecordFailure = (): never => {

@@ -70,7 +70,7 @@ export function checkHandler(handler: unknown): void {
 /** A batch that answers swallows its errors, and Lambda reports none of them: without a listener they would be lost. */
 function printing<R>(plan: Plan): (failure: RecordFailure<R>) => void {
   return ({ itemIdentifier, reason, error }) => {
-    const { name, message } = error instanceof Error ? error : { name: undefined, message: error && String(error) }
+    const { name, message } = typeof error === 'object' ? Object(error) : { name: undefined, message: error && String(error) }
     printWarning({ alonce: 'record-failed', operation: plan.operation, itemIdentifier, reason, name, message })
   }
 }
