@@ -152,8 +152,8 @@ export class RequestLog {
   readonly #clock: TableClock
   readonly abort: AbortController = new AbortController()
   #requests = 0
-  /** Whether the last request has an answer that says if it was applied. An internal error (5xx) does not say it. */
-  #isAnswered = false
+  /** The last request was not applied, says its answer. An internal error (5xx) does not say it, and a success may break off in its body. */
+  #isRefused = false
   /** An earlier request than the last may have been applied. */
   isRepeated = false
   /** The last request went out, and no response came. */
@@ -175,11 +175,11 @@ export class RequestLog {
   async note<R extends HandlerResult>(request: () => Promise<R>): Promise<R> {
     const { call } = this
     if (this.#requests > 0) {
-      this.isRepeated ||= !this.#isAnswered
+      this.isRepeated ||= !this.#isRefused
       call.readClock()
     }
     this.#requests++
-    this.#isAnswered = false
+    this.#isRefused = false
     this.isBroken = true
     const sent = call.at
     call.onRequest()
@@ -188,8 +188,9 @@ export class RequestLog {
     const received = call.onAnswer()
     const { statusCode = 0, headers = {} } = (result.response ?? {}) as RawResponse
     this.isForeign = header(headers, 'x-amzn-requestid') === undefined
-    this.#isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
-    if (this.#isAnswered) this.#clock.observe({ stampMs: Date.parse(header(headers, 'date') ?? ''), sent, received })
+    const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
+    this.#isRefused = isAnswered && statusCode >= 300
+    if (isAnswered) this.#clock.observe({ stampMs: Date.parse(header(headers, 'date') ?? ''), sent, received })
     return result
   }
 }

@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream'
 import { DynamoDBClient } from '@aws-sdk/client-dynamodb'
 import { describe, expect, test } from 'vitest'
 import { lockKey } from '../../../lib/records/key.ts'
@@ -82,21 +83,31 @@ describe.skipIf(dynamodbMissing)('a request that hangs', () => {
 })
 
 describe.skipIf(dynamodbMissing)('a client that retries by itself', () => {
+  const ERRORS = {
+    throttle: [400, 'ThrottlingException'],
+    internal: [500, 'InternalServerError'],
+    denied: [400, 'AccessDeniedException'],
+  } as const
+
   /** The SDK with its own retries, over a socket that breaks as the test says. */
-  function retrying(faults: ('drop-answer' | 'throttle' | 'internal')[]): CommandSender {
+  function retrying(faults: ('drop-answer' | 'cut-answer' | keyof typeof ERRORS)[]): CommandSender {
     const client = new DynamoDBClient(localConfig({ maxAttempts: 3 }))
     const { requestHandler } = client.config
     const handle = requestHandler.handle.bind(requestHandler)
     requestHandler.handle = (async (...args: Parameters<typeof handle>) => {
       const fault = /GetItem/.test(args[0].headers['x-amz-target'] ?? '') ? undefined : faults.shift()
-      if (fault === 'throttle' || fault === 'internal') {
-        const [statusCode, name] = fault === 'throttle' ? [400, 'ThrottlingException'] : [500, 'InternalServerError']
+      if (fault === 'throttle' || fault === 'internal' || fault === 'denied') {
+        const [statusCode, name] = ERRORS[fault]
         const body = JSON.stringify({ __type: `com.amazonaws.dynamodb.v20120810#${name}`, message: 'not now' })
         return { response: { statusCode, headers: { 'x-amzn-requestid': 'id' }, body: new TextEncoder().encode(body) } }
       }
       const answer = await handle(...args)
-      if (fault === 'drop-answer') throw Object.assign(new Error('socket hang up'), { name: 'TimeoutError', code: 'ECONNRESET' })
-      return answer
+      const reset = Object.assign(new Error('socket hang up'), { name: 'TimeoutError', code: 'ECONNRESET' })
+      if (fault === 'drop-answer') throw reset
+      if (fault !== 'cut-answer') return answer
+      answer.response.body.resume()
+      const body: Readable = new Readable({ read: () => body.destroy(reset) })
+      return { response: { ...answer.response, body } }
     }) as typeof requestHandler.handle
     return client
   }
@@ -112,6 +123,15 @@ describe.skipIf(dynamodbMissing)('a client that retries by itself', () => {
   test('V6 it lost an answer and was then refused: gone, not lost', async () => {
     const { world, store } = await atWork(retrying(['drop-answer']))
     expect(await world.track(store.execute(release('A')))).toEqual({ outcome: 'gone' })
+  })
+
+  test('V6 a success broke off after its headers, and it was then denied: the write may have been applied', async () => {
+    const { world, store } = await atWork(retrying(['cut-answer', 'denied']))
+    await expect(world.track(store.execute(acquire('A')))).rejects.toMatchObject({
+      code: 'STORE_UNAVAILABLE',
+      maybeApplied: true,
+    })
+    expect(await world.track(store.read(key))).toMatchObject({ holder: { owner: 'A' } })
   })
 
   test('V6 it met an internal error and was then refused: gone, not lost', async () => {
