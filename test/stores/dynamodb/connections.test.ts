@@ -39,6 +39,7 @@ function simulatedHandler(process: SimulatedClient, answerMs: number) {
     /** What the environment finds after a freeze. */
     die: (count: number) => idle.push(...Array.from({ length: count }, () => connect(true))),
     dies: 'reset' as 'reset' | 'silent',
+    metadata: { handlerProtocol: 'http/1.1' },
     httpHandlerConfigs: () => ({ httpsAgent: agent }),
     updateHttpClientConfig: () => undefined,
     async handle(_request: unknown, { abortSignal }: { readonly abortSignal?: AbortSignal }) {
@@ -101,6 +102,17 @@ describe.each(clients)('%s', (_name, clientOptions) => {
     expect(await world.run(withIdempotency({ store, operation: 'charge', key: 1 }, () => 'charged'))).toBe('charged')
     expect(world.now - startedAt).toBeLessThan(ms)
   })
+})
+
+test('I55 over fetch nobody waits in line: a host that cancels handlers would never give their places back', async () => {
+  const world = new World()
+  let requests = 0
+  const requestHandler = { httpHandlerConfigs: () => ({}), handle: () => new Promise(() => requests++) }
+  const clientConfig = { region: 'eu-central-1', credentials, requestHandler: requestHandler as never }
+  const store = dynamodbStore({ tableName: 'alonce', runtime: world.client(), clientConfig })
+  for (let index = 0; index < 60; index++) void store.read(lockKey(`${index}`))
+  await world.advance(100)
+  expect(requests).toBe(60)
 })
 
 test('I48 on real sockets: one request finds out that six connections are dead', async () => {
