@@ -98,9 +98,9 @@ export class Checkpoints {
   }
 
   /** Sends what an outage has missed: another attempt would take these steps again, and might decide otherwise. @throws AlonceError */
-  async catchUp(): Promise<void> {
+  async catchUp(patienceMs?: number): Promise<void> {
     for (const [name, text] of this.#unsent) {
-      await this.#send(name, text).catch((error) => {
+      await this.#send(name, text, { ...this.#claim.startTiming(), patienceMs }).catch((error) => {
         if (!isUnstorable(error)) throw error
       })
     }
@@ -148,7 +148,8 @@ export class Checkpoints {
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
-      await this.catchUp().catch(() => undefined) // an event has told of them, and the next one tries again
+      // One sending each: a store that refuses only these would use up the time of every step. An event has told of them.
+      await this.catchUp(0).catch(() => undefined)
       return stored === text ? undefined : stored
     } catch (error) {
       if (isUnstorable(error)) await this.#saveInstead(name, NO_VALUE)
@@ -218,7 +219,7 @@ const tooMany = (): AlonceError =>
 const noOutcome = (key: string): AlonceError =>
   new AlonceError(
     'CONFIG_INVALID',
-    'The step was refused for what it returned, and may or may not have had its effect. Find out, then leave it out or give it a new name.',
+    'The step was refused for what it returned, and may have had its effect. Find out, then leave it out or give it a new name.',
     { key },
   )
 

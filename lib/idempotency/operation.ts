@@ -41,7 +41,8 @@ export interface Operation {
    * whatever its type says, and would make other names and decisions of a `Date`, a `Buffer` or an instance.
    * What `fn` throws comes out, and is not kept. A value that can't be kept (larger
    * than 256 KiB, not serializable, the store is away) is reported by the event `checkpoint-failed`: `fn` has run, so its value is
-   * returned. For one that is too large or not serializable a later attempt gets `RECORD_UNREADABLE` (`onUnstorable`).
+   * returned, unless the attempt has ended while it waited for the store. For one that is too large or not serializable a
+   * later attempt gets `RECORD_UNREADABLE` (`onUnstorable`).
    * At most 32 for an operation. An attempt that fails waits for those under way, and so does a lock within it; one that returns aborts them. A step holds its
    * whole database transaction: a rollback does not take a checkpoint back.
    *

@@ -392,7 +392,7 @@ describe.each(backends)('recovery points on $name', (backend) => {
       )
     await expect(s.world.run(cancel())).rejects.toMatchObject({ cause: { code: 'CONFIG_INVALID' } })
     // Not RECORD_UNREADABLE, which may be caught because the step is done: a cold Observable has done nothing.
-    const unknown = { code: 'CONFIG_INVALID', message: expect.stringContaining('may or may not') }
+    const unknown = { code: 'CONFIG_INVALID', message: expect.stringContaining('may have had its effect') }
     await expect(s.world.run(cancel())).rejects.toMatchObject({ cause: unknown })
     expect(refunds).toBe(1)
   })

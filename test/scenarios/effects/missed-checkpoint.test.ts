@@ -1,8 +1,9 @@
-import { type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
+import { AlonceError, type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
 import { describe, expect, test } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, outcome, stage } from '../idempotency/stage.ts'
+import { overriding } from '../locks/distant.ts'
 
 const never = new Promise<never>(() => undefined)
 
@@ -57,6 +58,24 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
       expect(effects).toEqual(expected)
     },
   )
+
+  test('I11 one that the store keeps refusing, as a disk that is almost full does, does not use up the time of later steps', async () => {
+    const s = await stage(backend)
+    const a = await s.actorAtWork()
+    const store = overriding(a.store, {
+      execute: (command, options) =>
+        command.type === 'once.checkpoint' && command.name === 'charge'
+          ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'The disk is full.', { maybeApplied: false }))
+          : a.store.execute(command, options),
+    })
+    const steps = ['charge', 'reserve', 'ship', 'mail']
+    const options = { store, operation: 'order', key: 1, timeoutMs: 25_000, onEvent: a.onEvent }
+    const order = withIdempotency(options, async ({ checkpoint }) => {
+      for (const step of steps) await checkpoint(step, () => step)
+      return 'done'
+    })
+    expect(await s.world.run(order)).toBe('done')
+  })
 
   test('I11 later steps do not wait for it: an outage longer than the lease costs no second charge', async () => {
     const s = await stage(backend)
