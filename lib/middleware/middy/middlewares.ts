@@ -107,7 +107,7 @@ type With<Handle> = Request['context'] & { alonce: { lock: Handle } }
  * `makeLocked` around the handler is the first choice: it sees every end of the handler. middy skips a middleware's end when a
  * later one answers early or for it. So put this last in the chain, and give middy an `aloncePlugin()`: without one, such an
  * answer leaves the lock held until its lease ends. After middy's early time-out it is held until then in any case, because
- * the handler still runs.
+ * the handler still runs. Outside of Lambda, set `timeoutMs`: without it such a lease is renewed for ever.
  *
  * With `onHeld: 'skip'` a lock that is held is answered early with `undefined`. With `onStoreUnavailable: 'run-unprotected'` the
  * handle is `undefined` when the store could not be reached.

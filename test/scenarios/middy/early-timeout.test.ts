@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises'
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { GRACE, outcome, work } from '../idempotency/stage.ts'
@@ -136,6 +137,17 @@ describe.each(hosts)('middy’s early time-out on $name under middy $major', (ho
     const { call } = slow(s, aloncePlugin({ timeoutEarlyResponse: () => answer }))
     expect(await call()).toEqual({ value: answer })
     await expectLeftToTheLease(s)
+  })
+
+  test('outside of Lambda, a context with endless time needs timeoutEarlyInMillis: 0, and then the result is stored', async () => {
+    const s = await open(host)
+    const handler = s
+      .middy(aloncePlugin({ timeoutEarlyInMillis: 0 }))
+      .use(idempotent(s.once))
+      .handler(() => delay(20, 'charged'))
+    const context = { ...invocation(INVOCATION_MS).context, getRemainingTimeInMillis: () => Number.POSITIVE_INFINITY }
+    expect(await s.start(handler, payment('p1'), context)).toBe('charged')
+    expect(await s.record('charge', 'p1')).toMatchObject({ status: 'completed' })
   })
 
   test('a timeoutEarlyResponse that throws an error of its own leaves everything to the leases, too', async () => {
