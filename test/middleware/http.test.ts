@@ -306,6 +306,12 @@ describe('Lambda', () => {
     expect([await statusOf('{"euros":1.50}'), await statusOf('{"euros":150}')]).toEqual([201, 422])
   })
 
+  test('a load balancer’s query counts also after a normalizer has added an empty list of multi-values', async () => {
+    const handler = httpIdempotency(async (_event: object) => ({ statusCode: 201, body: 'paid' }), options())
+    const pay = (query: string) => handler({ ...albEvent({ ...sent, query }), multiValueQueryStringParameters: {} }, context)
+    expect([await pay('invoice=A'), await pay('invoice=B')]).toMatchObject([{ statusCode: 201 }, { statusCode: 422 }])
+  })
+
   test('a key that a middleware has put into the single headers of a REST event counts', async () => {
     let runs = 0
     const pay = async (_event: object) => ({ statusCode: 201, body: `${++runs}` })

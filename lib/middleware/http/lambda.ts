@@ -220,7 +220,8 @@ function requestOf(event: unknown): HttpRequest {
 }
 
 function queryOf(event: HttpEvent): HttpRequest['query'] {
-  const values = event.multiValueQueryStringParameters ?? event.queryStringParameters ?? {}
+  // A normalizer makes an empty list of the one that is missing.
+  const values = { ...event.queryStringParameters, ...event.multiValueQueryStringParameters }
   return Object.entries(values).flatMap(([name, given]) => [given ?? []].flat().map((value) => [name, value] as const))
 }
 
