@@ -45,7 +45,7 @@ export interface Lock extends AsyncDisposable, Disposable {
   /**
    * Gives the lock back. Safe to call again, and after a loss: what another holds now is left alone.
    *
-   * @throws AlonceError `STORE_UNAVAILABLE`: it will be free at the lease's end, or when another call succeeds
+   * @throws AlonceError `STORE_UNAVAILABLE`: it will be free at the lease's end, or when another call succeeds. In a `finally`, catch it.
    */
   release(): Promise<void>
   /**
