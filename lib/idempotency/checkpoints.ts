@@ -36,6 +36,8 @@ export class Checkpoints {
   readonly #underWay = new Set<Promise<unknown>>()
   /** What the store has not taken. */
   readonly #unsent = new Map<string, string>()
+  /** For those. 0 after one wait in vain: a store that refuses only them would use up the time of every step. */
+  #patienceMs: number | undefined
   /** `closing`: only within a step may another begin. */
   #state: 'open' | 'closing' | 'closed' = 'open'
 
@@ -148,8 +150,10 @@ export class Checkpoints {
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
-      // One sending each: a store that refuses only these would use up the time of every step. An event has told of them.
-      await this.catchUp(0).catch(() => undefined)
+      // An event has told of them, and the next step tries again.
+      await this.catchUp(this.#patienceMs).catch(() => {
+        this.#patienceMs = 0
+      })
       return stored === text ? undefined : stored
     } catch (error) {
       if (isUnstorable(error)) await this.#saveInstead(name, NO_VALUE)

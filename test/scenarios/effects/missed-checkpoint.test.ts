@@ -59,6 +59,25 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     },
   )
 
+  test('I11 it is sent until it is stored, though the store stumbles once more', async () => {
+    const s = await stage(backend)
+    const a = await s.actorAtWork()
+    let [isRefunded, stumbles] = [false, 1]
+    const store = overriding(a.store, {
+      execute: (command, options) =>
+        command.type === 'once.checkpoint' && command.name === 'in-stock' && (!isRefunded || stumbles-- > 0)
+          ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'Throttled.', { maybeApplied: false }))
+          : a.store.execute(command, options),
+    })
+    const order = withIdempotency({ store, operation: 'order', key: 1, onEvent: a.onEvent }, async ({ checkpoint }) => {
+      await checkpoint('in-stock', () => false)
+      isRefunded = true
+      await checkpoint('refund', () => 'refunded')
+      return s.record('order', 1)
+    })
+    expect(await s.world.run(order)).toHaveProperty(['checkpoints', 'in-stock'])
+  })
+
   test('I11 one that the store keeps refusing, as a disk that is almost full does, does not use up the time of later steps', async () => {
     const s = await stage(backend)
     const a = await s.actorAtWork()
