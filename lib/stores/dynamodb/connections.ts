@@ -8,7 +8,6 @@ interface Agent {
 
 /** As much of the SDK's HTTP handler as we use. Its configuration is empty until the first request. */
 export interface HttpHandler {
-  readonly metadata?: { readonly handlerProtocol?: string }
   httpHandlerConfigs?(): { readonly httpAgent?: Agent; readonly httpsAgent?: Agent }
 }
 
@@ -61,8 +60,8 @@ export class Connections {
   }
 
   #maxSockets(): number {
-    // Only Node's handler has agents. Where `fetch` is used, a host may cancel a call that has a place, which would be lost for good.
-    if (this.#handler?.metadata?.handlerProtocol !== 'http/1.1') return Number.POSITIVE_INFINITY
+    // Cloudflare drops what is under way when a response has left. Its place would be lost for good.
+    if (!this.#handler || globalThis.navigator?.userAgent === 'Cloudflare-Workers') return Number.POSITIVE_INFINITY
     const [agent] = this.#agents()
     return agent?.maxSockets ?? MAX_SOCKETS
   }

@@ -5,7 +5,7 @@ import type { AddressInfo, Socket } from 'node:net'
 import { DynamoDBClient } from '@aws-sdk/client-dynamodb'
 import { withIdempotency } from 'alonce'
 import { dynamodbStore } from 'alonce/dynamodb'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { lockKey } from '../../../lib/records/key.ts'
 import { sleep } from '../../../lib/runtime.ts'
 import { dynamodbMissing, localConfig, testTable } from '../../support/dynamodb-table.ts'
@@ -39,7 +39,6 @@ function simulatedHandler(process: SimulatedClient, answerMs: number) {
     /** What the environment finds after a freeze. */
     die: (count: number) => idle.push(...Array.from({ length: count }, () => connect(true))),
     dies: 'reset' as 'reset' | 'silent',
-    metadata: { handlerProtocol: 'http/1.1' },
     httpHandlerConfigs: () => ({ httpsAgent: agent }),
     updateHttpClientConfig: () => undefined,
     async handle(_request: unknown, { abortSignal }: { readonly abortSignal?: AbortSignal }) {
@@ -104,7 +103,9 @@ describe.each(clients)('%s', (_name, clientOptions) => {
   })
 })
 
-test('I55 over fetch nobody waits in line: a host that cancels handlers would never give their places back', async () => {
+test('I55 on Cloudflare nobody waits in line: the requests that it drops would never give their places back', async () => {
+  vi.stubGlobal('navigator', { userAgent: 'Cloudflare-Workers' })
+  onTestFinished(() => void vi.unstubAllGlobals())
   const world = new World()
   let requests = 0
   const requestHandler = { httpHandlerConfigs: () => ({}), handle: () => new Promise(() => requests++) }
