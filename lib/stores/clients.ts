@@ -31,9 +31,23 @@ const SPARED_CONNECTIONS = 3
 
 /**
  * A former primary keeps its connections, and only a new one leads to its successor. Before Redis 7, a script's error has words in front.
- * In cluster mode it says MOVED. One that has not heard of its successor says NOREPLICAS, if `min-replicas-to-write` is set.
+ * In cluster mode it says MOVED.
  */
-const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|NOREPLICAS|^MOVED /.test(error.message)
+const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|^MOVED /.test(error.message)
+
+/**
+ * Tells of each error whether to connect anew. A primary that has not heard of its successor says NOREPLICAS under `min-replicas-to-write`.
+ * But so does one whose replica is only away, and leaving it breaks the other requests: so at most once in `pauseMs`.
+ */
+function leaving(pauseMs: number): (error: unknown) => boolean {
+  let leftAtMs = Number.NEGATIVE_INFINITY
+  return (error) => {
+    const nowMs = systemRuntime.clock.monotonic()
+    if (!String(error).includes('NOREPLICAS') || nowMs - leftAtMs < pauseMs) return isDemoted(error)
+    leftAtMs = nowMs
+    return true
+  }
+}
 
 export async function withPg(connectionString: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('pg').catch(ifMissing('pg'))
@@ -132,6 +146,7 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
     connectTimeout: timeoutMs,
     socketTimeout: timeoutMs,
   })
+  const mustLeave = leaving(timeoutMs)
   let broken: unknown
   redis.on('error', (error) => {
     broken = error
@@ -150,7 +165,7 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
         try {
           return await redis.call(command, ...parts)
         } catch (error) {
-          if (isDemoted(error) && redis.stream.writable) redis.disconnect()
+          if (mustLeave(error) && redis.stream.writable) redis.disconnect()
           // The client itself says only that there is no connection.
           throw redis.status === 'end' && broken ? broken : error
         }
@@ -177,6 +192,7 @@ export async function withNodeRedis(url: string, timeoutMs: number): Promise<Con
   // alive for the answer: the socket does not.
   const within = <T>(ms: number, work: Promise<T>): Promise<T> =>
     work.finally(systemRuntime.timer.after(ms, () => redis.isOpen && redis.destroy()))
+  const mustLeave = leaving(timeoutMs)
   let connecting: Promise<unknown> | undefined
   return {
     client: {
@@ -190,7 +206,7 @@ export async function withNodeRedis(url: string, timeoutMs: number): Promise<Con
           redis.unref()
         }
         return within(timeoutMs, redis.sendCommand(parts)).catch((error) => {
-          if (isDemoted(error) && redis.isReady) redis.destroy()
+          if (mustLeave(error) && redis.isReady) redis.destroy()
           throw error
         })
       },

@@ -351,4 +351,22 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
     await close()
     network.close()
   })
+
+  test.each([
+    ['ioredis', withIoredis],
+    ['redis', withNodeRedis],
+  ])('%s does not connect anew for each refusal of a primary whose replica is only away', async (name, connected) => {
+    const primary = await startRedis(['--min-replicas-to-write', '1'])
+    onTestFinished(() => primary.stop())
+    const network = await silentNetwork(new URL(primary.url))
+    const { client, close } = (await connected(network.url, 60_000)) ?? notInstalled(name, name)
+    const rows = redisRows({ client, prefix: 'by-url:' })
+    for (let turn = 0; turn < 20; turn++) {
+      await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+      await expect.poll(() => client.sendCommand(['PING'])).toBe('PONG')
+    }
+    await close()
+    expect(network.silence()).toBe(2)
+    network.close()
+  })
 })
