@@ -142,6 +142,7 @@ describe('failures are told', () => {
   test.each([
     ['with a message', { name: 'Declined', message: 'no funds', card: '4242' }, { name: 'Declined', message: 'no funds' }],
     ['without a prototype', Object.create(null), {}],
+    ['that makes a text of itself', { message: { card: '4242' }, toString: (): string => 'declined' }, { message: 'declined' }],
   ])('also a thrown object %s, of which nothing else is printed', async (_, thrown, told) => {
     const warn = vi.spyOn(console, 'warn').mockImplementation(() => undefined)
     await failing(thrown)({ Records: [message('o1')] }, context)

@@ -312,6 +312,13 @@ describe('Lambda', () => {
     expect([await pay('invoice=A'), await pay('invoice=B')]).toMatchObject([{ statusCode: 201 }, { statusCode: 422 }])
   })
 
+  test('a default that a middleware has added to the single query of a REST event is no other request', async () => {
+    const handler = httpIdempotency(async (_event: object) => ({ statusCode: 201, body: 'paid' }), options())
+    const pay = (since: string) =>
+      handler({ ...restEvent({ ...sent, query: 'a=1' }), queryStringParameters: { a: '1', since } }, context)
+    expect([await pay('10:00'), await pay('10:01')]).toMatchObject([{ statusCode: 201 }, { statusCode: 201 }])
+  })
+
   test('a key that a middleware has put into the single headers of a REST event counts', async () => {
     let runs = 0
     const pay = async (_event: object) => ({ statusCode: 201, body: `${++runs}` })

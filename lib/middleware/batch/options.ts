@@ -1,4 +1,4 @@
-import { callable, checkOnce, refuseInstance, wholeNumber } from '../../check.ts'
+import { callable, checkOnce, readable, refuseInstance, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { printWarning } from '../../events.ts'
 import { type IdempotencyOptions, type Plan, planOf } from '../../idempotency/options.ts'
@@ -70,7 +70,8 @@ export function checkHandler(handler: unknown): void {
 /** A batch that answers swallows its errors, and Lambda reports none of them: without a listener they would be lost. */
 function printing<R>(plan: Plan): (failure: RecordFailure<R>) => void {
   return ({ itemIdentifier, reason, error }) => {
-    const { name, message } = typeof error === 'object' ? Object(error) : { name: undefined, message: error && String(error) }
+    const hasMessage = typeof Object(error).message === 'string'
+    const { name, message } = hasMessage ? (error as Error) : { name: undefined, message: error && readable(() => String(error)) }
     printWarning({ alonce: 'record-failed', operation: plan.operation, itemIdentifier, reason, name, message })
   }
 }

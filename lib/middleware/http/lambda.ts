@@ -221,7 +221,8 @@ function requestOf(event: unknown): HttpRequest {
 
 function queryOf(event: HttpEvent): HttpRequest['query'] {
   // A normalizer makes an empty list of the one that is missing.
-  const values = { ...event.queryStringParameters, ...event.multiValueQueryStringParameters }
+  const multi = event.multiValueQueryStringParameters ?? {}
+  const values = Object.keys(multi).length > 0 ? multi : (event.queryStringParameters ?? {})
   return Object.entries(values).flatMap(([name, given]) => [given ?? []].flat().map((value) => [name, value] as const))
 }
 
