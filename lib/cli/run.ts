@@ -72,7 +72,8 @@ async function acquire(session: Session, store: Store, { lock: lockName, options
       label,
       signal: stop.signal,
       // This command prints its own messages. Of a loss that only the release finds, the event is all that tells.
-      onEvent: ({ event, requests }) => {
+      onEvent: ({ event, requests, code }) => {
+        if (event === 'release-failed') session.note(`The lock could not be released (${code}). It is free when its lease ends.`)
         if (event === 'lost' && requests !== undefined) session.note(LOST_UNSEEN)
       },
     })
@@ -149,7 +150,7 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   if (status === STATUS.notFound) session.refuse('USAGE', `The command ${command} was not found.`)
   if (status === STATUS.notExecutable) session.refuse('USAGE', `The command ${command} can't be executed.`)
   const lost = cutShortBy !== undefined || wasLost(lock)
-  await release(session, lock)
+  await lock.release()
   removeListeners()
   return lost ? STATUS.lost : status
 }
@@ -177,14 +178,6 @@ function watchLease(
   return () => {
     cancel?.()
     lock.signal.removeEventListener('abort', onLoss)
-  }
-}
-
-async function release(session: Session, lock: Lock): Promise<void> {
-  try {
-    await lock.release()
-  } catch (error) {
-    session.note(`The lock could not be released. It is free when its lease ends. ${(error as Error).message}`)
   }
 }
 

@@ -43,9 +43,8 @@ export interface Lock extends AsyncDisposable, Disposable {
    */
   renew(): Promise<void>
   /**
-   * Gives the lock back. Safe to call again, and after a loss: what another holds now is left alone.
-   *
-   * @throws AlonceError `STORE_UNAVAILABLE`: it will be free at the lease's end, or when another call succeeds. In a `finally`, catch it.
+   * Gives the lock back. Safe to call again, and after a loss: what another holds now is left alone. Never throws, so in a `finally` it
+   * can't undo a success. After the event `release-failed`, the lock is free at the lease's end, or when another call gets through.
    */
   release(): Promise<void>
   /**
@@ -91,7 +90,7 @@ export interface Lock extends AsyncDisposable, Disposable {
    * await client.send(new PutCommand(lock.fenced({ TableName, Item: Key })))
    */
   fenced<W extends FencedWrite>(write: W, options?: FencedOptions): Fenced<W>
-  /** As `release()`, and never throws: the event `release-failed` tells, and the error of the block comes out unchanged. */
+  /** As `release()`. */
   [Symbol.asyncDispose](): Promise<void>
   /** The same for `using`, which can't wait: the release goes on in the background. */
   [Symbol.dispose](): void
@@ -185,7 +184,9 @@ export class LeasedLock implements HeldLock {
     this.assertHeld()
   }
 
-  readonly release = (): Promise<void> => {
+  readonly release = (): Promise<void> => this.giveBack().catch(() => undefined) // told by the event `release-failed`
+
+  giveBack(): Promise<void> {
     this.#lease.look()
     this.#lease.finish('released')
     if (this.#lease.end === 'lost') return Promise.resolve()
@@ -241,7 +242,7 @@ export class LeasedLock implements HeldLock {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isDisposed = true
-    await this.release().catch(() => undefined) // told by the event `release-failed`
+    await this.release()
   }
 
   [Symbol.dispose](): void {
@@ -276,7 +277,8 @@ export class LeasedLock implements HeldLock {
 }
 
 interface Releasable {
-  release(): Promise<void>
+  /** @throws what the store has failed with */
+  giveBack(): Promise<void>
 }
 
 /**
@@ -315,7 +317,7 @@ export interface ReleasedAll {
  * process.on('SIGTERM', () => drain().then(() => releaseAll(store)).then(() => process.exit()))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
-  const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.release()))
+  const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.giveBack()))
   const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
   await lateResultsOf(store)
   return { released: outcomes.length - failed.length, failed }

@@ -97,11 +97,8 @@ class LockSet implements HeldLock {
     await Promise.all(this.locks.map((lock) => lock.renew()))
   }
 
-  /** Each, whatever happens to another. */
   readonly release = async (): Promise<void> => {
-    const outcomes = await Promise.allSettled(this.locks.toReversed().map((lock) => lock.release()))
-    const failed = outcomes.find((outcome) => outcome.status === 'rejected')
-    if (failed) throw failed.reason
+    await Promise.all(this.locks.toReversed().map((lock) => lock.release()))
   }
 
   guard(): never {

@@ -101,7 +101,7 @@ class Contender {
   }
 
   /** For `releaseAll`: a process that shuts down must not be given a lock. Ends the wait, and gives back what is on its way. */
-  release(): Promise<void> {
+  giveBack(): Promise<void> {
     this.#isStopped = true
     this.#stopped.abort()
     return this.#over.promise

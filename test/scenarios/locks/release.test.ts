@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { acquireLock, type Lock, makeLocked, releaseAll, tryAcquireLock, withLock } from '../../../lib/index.ts'
 import { lockKey } from '../../../lib/records/key.ts'
 import { backends } from '../../support/backends.ts'
-import { errorOf, LEASE_MS, names, type Process, SURELY_OVER_MS, setUp } from './setting.ts'
+import { LEASE_MS, names, type Process, SURELY_OVER_MS, setUp } from './setting.ts'
 
 describe.each(backends)('releases, on $name', (backend) => {
   test.each([
@@ -52,12 +52,21 @@ describe.each(backends)('releases, on $name', (backend) => {
     expect(client.pendingTimers).toBe(idle)
   })
 
+  test.each([{ key: 'k' }, { keys: ['a', 'b'] }])('L10 nor does one in a finally hide the result: %j', async (names) => {
+    const { world, process } = await setUp(backend)
+    const { store, wire, onEvent } = process()
+    const lock = await world.run(acquireLock({ store, ...names, leaseMs: LEASE_MS, onEvent }))
+    wire.cut('drop-answer')
+    expect(await world.run(Promise.resolve('receipt').finally(lock.release))).toBe('receipt')
+  })
+
   test('L10 a manual release that failed may be tried again, and then succeeds', async () => {
     const { world, process, record } = await setUp(backend)
-    const { store, wire } = process()
-    const lock = await world.run(acquireLock({ store, key: 'k', leaseMs: LEASE_MS }))
-    wire.cut('drop-answer')
-    expect(await world.run(errorOf(lock.release()))).toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
+    const { store, wire, events, onEvent } = process()
+    const lock = await world.run(acquireLock({ store, key: 'k', leaseMs: LEASE_MS, onEvent }))
+    wire.cut()
+    await world.run(lock.release())
+    expect(events.at(-1)).toMatchObject({ event: 'release-failed', code: 'STORE_UNAVAILABLE' })
     wire.heal()
     await world.run(lock.release())
     await world.run(lock.release())
