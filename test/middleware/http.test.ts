@@ -312,6 +312,29 @@ describe('Lambda', () => {
     expect([await pay('invoice=A'), await pay('invoice=B')]).toMatchObject([{ statusCode: 201 }, { statusCode: 422 }])
   })
 
+  test('two queries that are no UTF-8 are two requests', async () => {
+    const onLambda = httpIdempotency(async (_event: object) => ({ statusCode: 201 }), options())
+    const fetched = fetchIdempotency(() => new Response(null, { status: 201 }), options())
+    const statuses: unknown[] = []
+    for (const query of ['to=M%FCller', 'to=M%FCller', 'to=M%F6ller']) {
+      const request = new Request(`https://api.example.com/payments?${query}`, { method: 'POST', ...sent })
+      statuses.push((await onLambda(httpEvent({ ...sent, query }), context)).statusCode, (await fetched(request)).status)
+    }
+    expect(statuses).toEqual([201, 201, 201, 201, 422, 422])
+  })
+
+  test('a status that a storeWhen has no answer for is stored as by default, with a warning', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+    onTestFinished(() => warn.mockRestore())
+    const stored: Record<number, boolean> = { 200: true }
+    const pay = vi.fn(() => new Response(null, { status: 201 }))
+    const handler = fetchIdempotency(pay, { ...options(), storeWhen: (status) => stored[status] as boolean })
+    await handler(post())
+    await handler(post())
+    expect(pay).toHaveBeenCalledTimes(1)
+    expect(String(warn.mock.calls[0]?.[0])).toContain('storeWhen')
+  })
+
   test('a default that a middleware has added to the single query of a REST event is no other request', async () => {
     const handler = httpIdempotency(async (_event: object) => ({ statusCode: 201, body: 'paid' }), options())
     const pay = (since: string) =>

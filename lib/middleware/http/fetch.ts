@@ -3,7 +3,7 @@ import { AlonceError } from '../../errors.ts'
 import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
-import { asked, type HttpRequest } from './request.ts'
+import { asked, type HttpRequest, parsedQuery } from './request.ts'
 
 /**
  * `httpIdempotency` for handlers of the fetch standard (`Request` → `Response`): Hono, Node's own servers through an adapter,
@@ -41,11 +41,11 @@ async function requestOf(request: Request): Promise<HttpRequest> {
       'The body of the request has been read, and can’t be compared. Read a clone of it, request.clone(), in what comes before fetchIdempotency.',
       { option: 'request' },
     )
-  const { pathname, searchParams } = new URL(request.url)
+  const { pathname, search } = new URL(request.url)
   return {
     method: request.method.toUpperCase(),
     path: pathname,
-    query: [...searchParams],
+    query: parsedQuery(search),
     body: request.body ? await bodyOf(request) : new Uint8Array(0),
     header: (name) => {
       const value = request.headers.get(name)

@@ -6,7 +6,7 @@ import { findContext, type LambdaContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
 import type { Problem } from './problem.ts'
-import { asked, type HttpRequest } from './request.ts'
+import { asked, type HttpRequest, parsedQuery } from './request.ts'
 
 /** An answer that is Alonce's own: a refusal. It fits every kind of API. */
 export interface HttpAnswer {
@@ -210,7 +210,7 @@ function requestOf(event: unknown): HttpRequest {
   return {
     method: String(method).toUpperCase(),
     path: String(path),
-    query: form === 'http' ? [...new URLSearchParams(String(given.rawQueryString ?? ''))] : queryOf(given),
+    query: form === 'http' ? parsedQuery(String(given.rawQueryString ?? '')) : queryOf(given),
     // When it is asked for: a parser may have made something of it that can't be compared, and few requests need to be.
     get body() {
       return bodyOf(given)

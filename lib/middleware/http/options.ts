@@ -1,7 +1,7 @@
 import { METHODS, STATUS_CODES } from 'node:http'
 import { readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
-import { askHook } from '../../events.ts'
+import { answered, askHook } from '../../events.ts'
 import { type IdempotencyOptions, type Payload, type Plan, planOf, unrejected } from '../../idempotency/options.ts'
 import { type Asked, defaultFingerprint } from './request.ts'
 
@@ -142,5 +142,5 @@ function judge(given: HttpIdempotencyOptions<unknown>['storeWhen']): (statusCode
   // Elsewhere it is a function of the result. Such a one refuses every number, and each repetition would run.
   if (Object.keys(STATUS_CODES).every((status) => readable(() => !unrejected(given(Number(status))))))
     throw configInvalid('storeWhen', 'stores no response at all. It gets the status, a number: (status) => status < 400.')
-  return (statusCode) => askHook('storeWhen', () => given(statusCode), isFinal(statusCode))
+  return (statusCode) => askHook('storeWhen', () => answered(given(statusCode)), isFinal(statusCode))
 }

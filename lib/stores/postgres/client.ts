@@ -167,7 +167,7 @@ export function askWithin(client: PostgresClient): Ask {
 export const notInTransaction = (): AlonceError =>
   configInvalid(
     'within',
-    'must be the client of an open transaction, so nothing was written. Take the one on which you have sent BEGIN, or what begin() or transaction() hands you; not the pool.',
+    'must be the client of an open transaction: what you wrote outside of one stays. Take the one on which you have sent BEGIN, or what begin() or transaction() hands you; not the pool.',
   )
 
 function askAny(client: PostgresClient, option: string): Ask {
