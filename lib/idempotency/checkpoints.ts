@@ -143,7 +143,8 @@ export class Checkpoints {
   async #save(name: string, value: unknown): Promise<string | undefined> {
     const { call, lease } = this.#claim
     const { plan } = call
-    const timing = this.#claim.startTiming()
+    // The steps that follow need time too: an attempt that runs out of it is repeated, with all that is not stored.
+    const timing = { ...this.#claim.startTiming(), patienceMs: lease.usableMs() / 4 }
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
       const stored = await this.#send(name, text, timing)
@@ -151,7 +152,7 @@ export class Checkpoints {
       this.#stored.set(name, stored)
       this.#own.delete(name)
       // An event has told of them, and the next step tries again.
-      await this.catchUp(this.#patienceMs).catch(() => {
+      await this.catchUp(this.#patienceMs ?? timing.patienceMs).catch(() => {
         this.#patienceMs = 0
       })
       return stored === text ? undefined : stored

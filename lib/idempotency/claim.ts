@@ -151,7 +151,7 @@ export class Delivery<R> {
    */
   whileAwaited(isSentOn = false): Promise<R> {
     const { lease, call } = this.#claim
-    const untilMs = this.#timing.startedAt.monotonic + (this.#timing.patienceMs ?? PATIENCE_MS)
+    const untilMs = this.#timing.startedAt.monotonic + Math.min(this.#timing.patienceMs ?? PATIENCE_MS, PATIENCE_MS)
     const leftMs = (now: ClockReading): number =>
       call.limit.spareMs(Math.min(untilMs - now.monotonic, lease.recordLeftMs(now)), now)
     const send = (sentAt = this.#now()): Promise<R> => this.#sendOnce(sentAt, call.limit.requestMs(sentAt))

@@ -7,7 +7,7 @@ import { readClock } from '../stores/server-clock.ts'
  * comes after an answer goes by that reading.
  */
 export interface Timing {
-  /** How long a write is sent again while its caller waits, if not as usual. 0: it is sent once. */
+  /** How long a write is sent again while its caller waits, if less than usual. 0: it is sent once. */
   readonly patienceMs?: number | undefined
   readonly startedAt: ClockReading
   /** For `Store.execute` and `Store.read`. */

@@ -342,6 +342,23 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(a.named('checkpoint-failed')).toMatchObject([{ code: 'STORE_UNAVAILABLE' }])
   })
 
+  test.each([
+    { leaseMs: 10_000, steps: 2 },
+    { leaseMs: 60_000, timeoutMs: 8000, steps: 2 },
+    { leaseMs: 60_000, steps: 8 },
+  ])('waiting for a store that is away leaves time for the other steps: %j', async ({ steps, ...limits }) => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const call = withIdempotency({ ...options(a), ...limits }, async ({ checkpoint }) => {
+      a.wire.cut('throttle')
+      for (let step = 0; step < steps; step++) await checkpoint(`step-${step}`, () => step)
+      a.wire.heal()
+      return 'paid'
+    })
+    expect(await s.world.run(call)).toBe('paid')
+    expect(await s.world.run(withIdempotency(options(s.actor()), () => 'paid again'))).toBe('paid')
+  })
+
   test.each<[string, unknown, string]>([
     ['too large', 'é'.repeat(140_000), 'RESULT_TOO_LARGE'],
     ['no JSON', 10n, 'RESULT_NOT_SERIALIZABLE'],
