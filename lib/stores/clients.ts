@@ -31,9 +31,9 @@ const SPARED_CONNECTIONS = 3
 
 /**
  * A former primary keeps its connections, and only a new one leads to its successor. Before Redis 7, a script's error has words in front.
- * In cluster mode it says MOVED.
+ * In cluster mode it says MOVED, and MASTERDOWN if it can't reach its successor and serves no stale data.
  */
-const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|^MOVED /.test(error.message)
+const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|MASTERDOWN|^MOVED /.test(error.message)
 
 /**
  * Tells of each error whether to connect anew. A primary that has not heard of its successor says NOREPLICAS under `min-replicas-to-write`.

@@ -334,11 +334,15 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
     network.close()
   })
 
+  const alone = ['--min-replicas-to-write', '1']
+  const cutOff = ['--replicaof', '127.0.0.1', '1', '--replica-serve-stale-data', 'no']
   test.each([
-    ['ioredis', withIoredis],
-    ['redis', withNodeRedis],
-  ])('%s, if it knows only that its replica has gone', async (name, connected) => {
-    const former = await startRedis(['--min-replicas-to-write', '1'])
+    ['ioredis', 'knows only that its replica has gone', withIoredis, alone],
+    ['redis', 'knows only that its replica has gone', withNodeRedis, alone],
+    ['ioredis', 'can’t reach its successor', withIoredis, cutOff],
+    ['redis', 'can’t reach its successor', withNodeRedis, cutOff],
+  ])('%s, if it %s', async (name, _, connected, settings) => {
+    const former = await startRedis(settings)
     onTestFinished(() => former.stop())
     const to = new URL(former.url)
     const network = await silentNetwork(to)
