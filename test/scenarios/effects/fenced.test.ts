@@ -63,6 +63,26 @@ describe.skipIf(dynamodbMissing)('a lock’s guard in the application’s own tr
     expect(await s.accounts.read('alice')).toMatchObject({ cents: 7 })
   })
 
+  test.each([
+    ['a guard alone lets it through', false, 10],
+    ['transact with the guard does not', true, 5],
+  ])('L26 a repetition after a crash behind the write: %s', async (_, isTransacted, cents) => {
+    const s = await setting()
+    const credit = (actor: Actor, andThen: () => unknown) =>
+      withIdempotency({ store: actor.store, operation: 'credit', key: 'c1', leaseMs: LEASE }, async ({ transact }) => {
+        const lock = await acquireLock({ store: actor.store, key: 'alice', leaseMs: LEASE })
+        await (isTransacted ? transact([lock.guard(), s.accounts.add('alice', 5)], 'done') : s.send(s.guarded(lock, 5)))
+        return andThen()
+      })
+    const [a, written] = [s.actor(), Promise.withResolvers<void>()]
+    void credit(a, () => new Promise(() => written.resolve()))
+    await s.world.run(written.promise)
+    a.client.kill()
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(credit(s.actor(), () => 'done'))).toBe('done')
+    expect(await s.accounts.read('alice')).toMatchObject({ cents })
+  })
+
   test('L26 it is cancelled after a release, and after a release and a new grant to the same process', async () => {
     const s = await setting()
     const a = s.actor()
