@@ -95,17 +95,20 @@ export class Checkpoints {
     // A set's iterator also comes to the steps that begin within these meanwhile.
     for (const step of this.#underWay) await keepingAlive(Promise.race([this.#claim.over, step]), timer)
     this.#state = 'closed'
-    await Promise.allSettled([...this.#unsent].map(([name, text]) => this.#send(name, text)))
+    await this.#sendUnsent()
     return this.#unsent.size === 0 && (this.#own.size === 0 || this.#claim.lease.end === undefined)
   }
 
   /** Sends what an outage has missed: another attempt would take these steps again, and might decide otherwise. @throws AlonceError */
   async catchUp(patienceMs?: number): Promise<void> {
-    for (const [name, text] of this.#unsent) {
-      await this.#send(name, text, { ...this.#claim.startTiming(), patienceMs }).catch((error) => {
-        if (!isUnstorable(error)) throw error
-      })
-    }
+    for (const sent of await this.#sendUnsent(patienceMs)) if ('reason' in sent && !isUnstorable(sent.reason)) throw sent.reason
+  }
+
+  /** Each by itself: the store may keep refusing one of them. */
+  #sendUnsent(patienceMs?: number): Promise<PromiseSettledResult<string>[]> {
+    return Promise.allSettled(
+      [...this.#unsent].map(([name, text]) => this.#send(name, text, { ...this.#claim.startTiming(), patienceMs })),
+    )
   }
 
   /** What earlier attempts have left, as values. */
@@ -132,6 +135,11 @@ export class Checkpoints {
     })
     this.failedForGood.delete(name)
     const kept = await this.#save(name, value)
+    // The store answers again. An event has told of them, and the next step tries once more.
+    if (!this.#unsent.has(name))
+      await this.catchUp(this.#patienceMs ?? this.#sparedMs()).catch(() => {
+        this.#patienceMs = 0
+      })
     this.#claim.lease.look()
     return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
   }
@@ -143,18 +151,13 @@ export class Checkpoints {
   async #save(name: string, value: unknown): Promise<string | undefined> {
     const { call, lease } = this.#claim
     const { plan } = call
-    // The steps that follow need time too: an attempt that runs out of it is repeated, with all that is not stored.
-    const timing = { ...this.#claim.startTiming(), patienceMs: lease.usableMs() / 4 }
+    const timing = { ...this.#claim.startTiming(), patienceMs: this.#sparedMs() }
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
       const stored = await this.#send(name, text, timing)
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
-      // An event has told of them, and the next step tries again.
-      await this.catchUp(this.#patienceMs ?? timing.patienceMs).catch(() => {
-        this.#patienceMs = 0
-      })
       return stored === text ? undefined : stored
     } catch (error) {
       if (isUnstorable(error)) await this.#saveInstead(name, NO_VALUE)
@@ -162,6 +165,11 @@ export class Checkpoints {
       this.#report('checkpoint-failed', timing, error)
       return undefined
     }
+  }
+
+  /** For a wait. The steps that follow need time too: an attempt that runs out of it is repeated, with all that is not stored. */
+  #sparedMs(): number {
+    return this.#claim.lease.usableMs() / 4
   }
 
   async #saveInstead(name: string, note: string): Promise<void> {

@@ -96,6 +96,30 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     expect(await s.world.run(order)).toBe('done')
   })
 
+  test.each([
+    ['behind one that the store keeps refusing', 'quote', 'refunded'],
+    ['after a step whose value can’t be stored', undefined, 10n],
+  ])('I11 it is sent again %s', async (_, refused, refund) => {
+    const s = await stage(backend)
+    const a = await s.actorAtWork()
+    let isAway = false
+    const store = overriding(a.store, {
+      execute: (command, options) =>
+        command.type === 'once.checkpoint' && (isAway || command.name === refused)
+          ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'No room.', { maybeApplied: false }))
+          : a.store.execute(command, options),
+    })
+    const order = withIdempotency({ store, operation: 'order', key: 1, onEvent: a.onEvent }, async ({ checkpoint }) => {
+      await checkpoint('quote', () => 5)
+      isAway = true
+      await checkpoint('in-stock', () => false)
+      isAway = false
+      await checkpoint('refund', () => refund)
+      return s.record('order', 1)
+    })
+    expect(await s.world.run(order)).toHaveProperty(['checkpoints', 'in-stock'])
+  })
+
   test('I11 later steps do not wait for it: an outage longer than the lease costs no second charge', async () => {
     const s = await stage(backend)
     const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
