@@ -11,7 +11,7 @@ import { downstreamKeyOf } from './key.ts'
 import { checkedName, type Operation, type OwnedOperation } from './operation.ts'
 import { type ErrorPolicy, MAX_LEASE_MS, type Plan } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
-import { completeInTransaction, completeWithin, type TransactionOutcome } from './transact.ts'
+import { completeInTransaction, completeWithin, snapshotOf, type TransactionOutcome } from './transact.ts'
 
 /** What becomes of a value: as of an error, unless it is known that it can't be stored. */
 export type ResultPolicy = ErrorPolicy | 'unstorable'
@@ -53,7 +53,7 @@ export class Attempt {
   async transact<R>(items: readonly TransactItem[], result: R): Promise<R> {
     const { lease } = this.claim
     if (this.#ended || lease.isClosed || this.#transaction !== undefined) throw lease.endedError()
-    return this.#completedBy(completeInTransaction(this.claim, items, result), result)
+    return this.#completedBy(completeInTransaction(this.claim, snapshotOf(items), result), result)
   }
 
   /** See `Operation.complete`. `kept`: what is stored instead, where an entrance has yet to make that. */

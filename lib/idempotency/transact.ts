@@ -1,3 +1,4 @@
+import { isPlain, readable } from '../check.ts'
 import { type AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import type { TokenCompletion, TransactItem, Within } from '../stores/transaction.ts'
 import type { Claim } from './claim.ts'
@@ -7,6 +8,17 @@ import { storedValue } from './result-encoding.ts'
 export type TransactionOutcome =
   | { readonly outcome: 'completed'; readonly value: unknown; readonly within?: Within }
   | { readonly outcome: 'lost' | 'uncertain'; readonly error: AlonceError }
+
+/** As they are now: each sending reads them anew, and the caller may use its objects again. Those with a cycle are refused later. */
+export const snapshotOf = (items: readonly TransactItem[]): readonly TransactItem[] =>
+  (readable(() => copyOf(items)) as TransactItem[] | undefined) ?? items
+
+function copyOf(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(copyOf)
+  if (value instanceof Set) return new Set(value)
+  if (!value || typeof value !== 'object' || !isPlain(value)) return value
+  return Object.fromEntries(Object.entries(value).map(([name, member]) => [name, copyOf(member)]))
+}
 
 /**
  * Completes the attempt and writes the caller's items, all or nothing. Whatever it throws, nothing was written and the attempt

@@ -19,7 +19,7 @@ test('idempotency on DynamoDB is at most 32.1 KB without the SDK, and brings no 
     `export { makeIdempotent } from 'alonce'; export { idempotent } from 'alonce/middy'; export { dynamodbIdempotencyStore } from 'alonce/dynamodb'`,
   )
   expect(gzipped).toBeGreaterThan(10_000)
-  expect(gzipped).toBeLessThanOrEqual(32_100)
+  expect(gzipped).toBeLessThanOrEqual(32_200)
   expect(files.filter((file) => /^lock\/|records\/lock|dynamodb\/(lock|transact)/.test(file))).toEqual([])
 })
 

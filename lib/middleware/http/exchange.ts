@@ -2,8 +2,9 @@ import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
 import { beginOperation } from '../../idempotency/once.ts'
-import { type Operation, runWithin } from '../../idempotency/operation.ts'
+import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan, Reconcile } from '../../idempotency/options.ts'
+import { snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
 import { escapePart } from '../../records/key.ts'
@@ -66,7 +67,13 @@ function finding<A>(plan: Plan, answers: Answers<A>): Plan {
   const { reconcile } = plan
   if (!reconcile) return plan
   const find: Reconcile = async (crashed) => {
-    const decision = await reconcile(crashed)
+    const handle = currentOperation()
+    const writing: Writing = {
+      transact: async (items, result) =>
+        handle.transact(snapshotOf(items), await keptOf(result, answers, 'transact')).then(() => result),
+      complete: async (result, options) => handle.complete(await keptOf(result, answers, 'complete'), options).then(() => result),
+    }
+    const decision = await runWithin(withWriting(handle, writing), () => reconcile(crashed))
     const isResult = typeof decision === 'object' && decision !== null && 'result' in decision
     return isResult ? { ...decision, result: await keptOf(decision.result, answers, 'onCrash') } : decision
   }
@@ -107,7 +114,10 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
     return result
   }
   const writing: Writing = {
-    transact: (items, result) => offer('transact', result, async (kept) => attempt.transact(items, await kept)),
+    transact: (given, result) => {
+      const items = snapshotOf(given)
+      return offer('transact', result, async (kept) => attempt.transact(items, await kept))
+    },
     complete: (result, { within }) => offer('complete', result, (kept) => attempt.completeWithin(within, result, kept)),
   }
   // Its body is read within the operation: the work may go on in there.

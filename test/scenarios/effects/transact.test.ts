@@ -13,6 +13,9 @@ import { effectsStage, sent } from './stage.ts'
 const options = (actor: Actor) =>
   ({ store: actor.store, operation: 'pay', key: () => 'p1', leaseMs: LEASE, onEvent: actor.onEvent }) as const
 
+const post = () => new Request('https://example.com', { method: 'POST', headers: { 'Idempotency-Key': 'p1' } })
+const nothing = { id: 'nothing', encode: () => new Uint8Array(1), decode: () => undefined }
+
 /** The actor's store, whose transactions end as told. */
 function transacting(actor: Actor, transact: Transactions['transact']): Store {
   return { ...actor.store, transactions: { ...(actor.store.transactions as Transactions), transact } }
@@ -343,7 +346,41 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       },
       { store: s.actor().store, operation: 'pay' },
     )
-    await s.world.run(pay(new Request('https://example.com', { method: 'POST', headers: { 'Idempotency-Key': 'p1' } })))
+    await s.world.run(pay(post()))
+    expect(await s.accounts.read('alice')).toMatchObject({ cents: 5 })
+  })
+
+  test.each<[string, (store: Store, handler: () => Promise<Response>) => Promise<unknown>]>([
+    ['a function', (store, handler) => withIdempotency({ store, operation: 'pay', key: 1, codec: nothing }, handler)],
+    ['HTTP', (store, handler) => fetchIdempotency(handler, { store, operation: 'pay' })(post())],
+  ])('I34 the items are written as they were at the call, whatever becomes of them: %s', async (_, enter) => {
+    const s = await effectsStage()
+    const call = enter(s.actor().store, () => {
+      const items = [s.accounts.add('alice', 5)]
+      const paid = currentOperation().transact(items, new Response('paid'))
+      Object.assign(items[0]?.Update?.Key ?? {}, s.accounts.key('bob'))
+      items.length = 0
+      return paid
+    })
+    await s.world.run(call)
+    expect(await s.accounts.read('alice')).toMatchObject({ cents: 5 })
+  })
+
+  test('I34 behind HTTP it takes a response in reconcile too', async () => {
+    const s = await effectsStage()
+    const [a, rest] = [s.actor(), work()]
+    const booked = new Response('booked', { status: 201, headers: { 'Set-Cookie': 'session=1' } })
+    const reconcile = async () => ({ result: await currentOperation().transact([s.accounts.add('alice', 5)], booked) })
+    const pay = ({ store, onEvent }: Actor) =>
+      fetchIdempotency(() => rest.run().then(() => new Response()), { store, operation: 'pay', onEvent, onCrash: { reconcile } })(
+        post(),
+      )
+    void pay(a)
+    await s.world.run(rest.begun)
+    a.client.kill()
+    await s.world.advance(70_000)
+    for (const answer of [await s.world.run(pay(s.actor())), await s.world.run(pay(s.actor()))])
+      expect([answer.status, await answer.text(), answer.headers.has('Set-Cookie')]).toEqual([201, 'booked', false])
     expect(await s.accounts.read('alice')).toMatchObject({ cents: 5 })
   })
 
