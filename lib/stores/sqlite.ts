@@ -96,6 +96,7 @@ class FileRows implements SqliteRows {
   readonly #clock: Clock
   #statements: Statements | undefined
   #isClosed = false
+  #isLogRewritten = false
 
   constructor(database: SqliteDatabase, clock: Clock = systemClock) {
     this.#database = database
@@ -134,6 +135,15 @@ class FileRows implements SqliteRows {
     this.#isClosed = true
   }
 
+  /**
+   * After an fsync that failed in an earlier process, the log has a part that is in the kernel's cache only. A reboot would take it away,
+   * and all that we have appended with it. Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
+   */
+  #rewriteLog(): void {
+    if (!this.#isLogRewritten) this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    this.#isLogRewritten = true
+  }
+
   #look(get: SqliteStatement, key: string): Seen {
     const found = get.get(key) as Columns | undefined
     return { row: found && rowOf(found), now: exactly(this.#clock.wall()) }
@@ -147,6 +157,7 @@ class FileRows implements SqliteRows {
     let isCommitting = false
     try {
       this.#statements ??= prepared(this.#database)
+      if (begin !== 'BEGIN') this.#rewriteLog()
       this.#database.exec(begin)
       try {
         const answer = work(this.#statements)

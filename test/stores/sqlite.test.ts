@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
@@ -124,6 +124,17 @@ test('a full disk, another writer and a read-only file have written nothing', as
     code: 'STORE_DENIED',
   })
   expect((await rows.load('k')).row).toBeUndefined()
+})
+
+test('what another process has left in the log is written anew before the first write: its fsync may have failed', async () => {
+  const [path, copy] = [join(folder, 'left.db'), join(folder, 'left-copy.db')]
+  const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
+  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
+  await later.swap('b', undefined, { ...row(1), untilMs: EVER })
+  copyFileSync(path, copy)
+  const withoutLog = sqliteRows({ path: copy })
+  expect((await withoutLog.load('a')).row).toEqual(row(1))
+  for (const rows of [earlier, later, withoutLog]) rows.close()
 })
 
 test('a wrong option is told at construction', () => {
