@@ -1,11 +1,12 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createPool, type Pool } from 'mysql2/promise'
-import { afterAll, describe, it, test } from 'vitest'
+import { afterAll, describe, expect, it, onTestFinished, test } from 'vitest'
 import type { Rows } from '../../lib/stores/rows/rows.ts'
 import { storeConformance } from '../../lib/testing/index.ts'
 import { missing, startMariaDB } from '../../scripts/servers.ts'
 import { rowsBackend } from '../support/rows-backend.ts'
+import { silentNetwork } from '../support/silent-network.ts'
 import { World } from '../support/world.ts'
 
 interface Example {
@@ -34,6 +35,16 @@ else {
   afterAll(async () => {
     await pool.end()
     await server.stop()
+  })
+  test('I11 the store for MySQL gives up a connection that has fallen silent', async () => {
+    const network = await silentNetwork(new URL(server.url))
+    const single = createPool({ uri: network.url, connectionLimit: 1 })
+    onTestFinished(() => single.end().finally(network.close))
+    const rows = new MysqlRows(single)
+    await rows.load('silent')
+    network.silence()
+    await expect(rows.load('silent')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
+    expect(await rows.load('silent')).toMatchObject({ row: undefined })
   })
   const backend = rowsBackend('mysql', async () => ({
     rows: new MysqlRows(pool),

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -18,6 +18,7 @@ import { openStore } from '../../lib/stores/url.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
 import { type Server, startPostgres, startRedis } from '../../scripts/servers.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
+import { silentNetwork } from '../support/silent-network.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'alonce-url-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
@@ -163,35 +164,6 @@ test('redis gives up a handshake that nobody answers', async () => {
   await expect(client.sendCommand(['PING'])).rejects.toThrow()
   mute.close()
 })
-
-/** Passes on what goes to a server, until it falls silent for the connections that there are: nobody hears that they are gone. */
-async function silentNetwork(to: URL) {
-  const pairs: (readonly [Socket, Socket])[] = []
-  const proxy = createServer((near) => {
-    const far = connect(Number(to.port), '127.0.0.1')
-    for (const socket of [near, far]) socket.on('error', () => undefined)
-    near.pipe(far).pipe(near)
-    pairs.push([near, far])
-  }).listen(0, '127.0.0.1')
-  await once(proxy, 'listening')
-  const url = new URL(to)
-  url.port = String((proxy.address() as AddressInfo).port)
-  return {
-    url: String(url),
-    /** @returns how many connections it has silenced */
-    silence: () => {
-      for (const [near, far] of pairs) {
-        near.unpipe()
-        far.unpipe()
-      }
-      return pairs.length
-    },
-    close: () => {
-      for (const socket of pairs.flat()) socket.destroy()
-      proxy.close()
-    },
-  }
-}
 
 test.skipIf(missing)('I11 after a time-out, pg finds its other silent connections at once, but for three', async () => {
   const network = await silentNetwork(new URL(serverUrl('postgres')))
