@@ -155,8 +155,9 @@ export interface PowertoolsReaderOptions<A extends readonly unknown[] = readonly
   /** Default: `md5`. */
   readonly hashFunction?: string | undefined
   /**
-   * When the last old record has expired: the moment of the change plus the old `expiresAfterSeconds`. From then on the table is
-   * not asked any more, and a process warning says so at the next start. Default: it is always asked, which costs one read for each call.
+   * When the last old record has expired: the moment of the change plus the old `expiresAfterSeconds`, and a day more, since this
+   * machine's clock tells it. From then on the table is not asked any more, and a process warning says so at the next start.
+   * Default: it is always asked, which costs one read for each call.
    */
   readonly until?: Date | undefined
   /** Default: `id`. */

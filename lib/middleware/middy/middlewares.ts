@@ -33,7 +33,8 @@ type WithOperation = Request['context'] & { alonce: { operation: Operation } }
  * `makeIdempotent` around the handler is the first choice: it sees every end of the handler. middy skips a middleware's end
  * when a later one answers early or for it. So put this last in the chain, and give middy an `aloncePlugin()`: without one,
  * such an answer leaves the operation in progress until its lease ends. After middy's early time-out it stays so in any case,
- * because the handler still runs. A `timeoutEarlyResponse` of your own goes into `aloncePlugin({ timeoutEarlyResponse })`:
+ * because the handler still runs. Outside of Lambda, set `timeoutMs`: without it such a lease is renewed for ever.
+ * A `timeoutEarlyResponse` of your own goes into `aloncePlugin({ timeoutEarlyResponse })`:
  * without that, middy hides it, and its answer would be taken for the handler's.
  *
  * What is stored is the response as it is when this middleware's turn comes. Middlewares before it in the chain change the first

@@ -604,6 +604,11 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
   })
 })
 
+test('PGlite does not wait for the disk, as its guide warns', async () => {
+  await using database = await PGlite.create()
+  expect((await database.query('SHOW fsync')).rows).toEqual([{ fsync: 'off' }])
+})
+
 test('what opens transactions is refused as one, at once', async () => {
   const database = await PGlite.create()
   await database.exec(postgresTable())
