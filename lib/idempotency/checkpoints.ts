@@ -3,6 +3,7 @@ import { checkOnce, hasRun } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { innermost, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
+import type { Replies, SendOptions } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
 import { keepingAlive } from '../runtime.ts'
 import type { Claim } from './claim.ts'
@@ -162,9 +163,27 @@ export class Checkpoints {
     } catch (error) {
       if (isUnstorable(error)) await this.#saveInstead(name, NO_VALUE)
       if (error instanceof InvariantError || lease.end) throw error
+      this.#sendOn(name)
       this.#report('checkpoint-failed', timing, error)
       return undefined
     }
+  }
+
+  /** While the next step runs, which may never end. Nobody waits for it, and its answer is no news: the completion may have overtaken it. */
+  #sendOn(name: string): void {
+    const { lease } = this.#claim
+    const text = this.#unsent.get(name)
+    if (text === undefined) return
+    const send = (options: SendOptions): Promise<unknown> =>
+      lease.isClosed ? Promise.resolve() : this.#execute(name, text, options)
+    this.#claim.sendUntilAnswered(this.#claim.startTiming(), send).catch(() => undefined)
+  }
+
+  #execute(name: string, value: string, options: SendOptions): Promise<Replies['once.checkpoint']> {
+    const { call, owner } = this.#claim
+    const { plan, key } = call
+    const retainMs = plan.hold ? undefined : plan.retainMs
+    return plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options)
   }
 
   /** For a wait. The steps that follow need time too: an attempt that runs out of it is repeated, with all that is not stored. */
@@ -178,12 +197,9 @@ export class Checkpoints {
 
   /** Resolves to the text that the record has now. */
   async #send(name: string, text: string, timing: Timing = this.#claim.startTiming()): Promise<string> {
-    const { call, lease, owner } = this.#claim
-    const { plan, key } = call
-    const retainMs = plan.hold ? undefined : plan.retainMs
-    const command = { type: 'once.checkpoint', key, owner, name, value: text, retainMs } as const
+    const { lease } = this.#claim
     const reply = await this.#claim
-      .sendUntilAnswered(timing, (options) => plan.store.execute(command, options))
+      .sendUntilAnswered(timing, (options) => this.#execute(name, text, options))
       .catch((error) => {
         this.#unsent.set(name, text)
         throw error

@@ -14,7 +14,7 @@ async function bundled(contents: string): Promise<{ readonly gzipped: number; re
   }
 }
 
-test('idempotency on DynamoDB is at most 32.1 KB without the SDK, and brings no code for locks and transactions', async () => {
+test('idempotency on DynamoDB is at most 32.2 KB without the SDK, and brings no code for locks and transactions', async () => {
   const { gzipped, files } = await bundled(
     `export { makeIdempotent } from 'alonce'; export { idempotent } from 'alonce/middy'; export { dynamodbIdempotencyStore } from 'alonce/dynamodb'`,
   )

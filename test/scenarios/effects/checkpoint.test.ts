@@ -425,9 +425,10 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(await s.world.run(withIdempotency({ ...options(s.actor()), onCrash }, () => []))).toEqual(['charge'])
   })
 
+  // It is sent after the step, in the background, and before the record is given back.
   test.each([
-    [1, { value: 'charged' }],
-    [2, { error: { code: 'IN_PROGRESS' } }],
+    [2, { value: 'charged' }],
+    [3, { error: { code: 'IN_PROGRESS' } }],
   ])('the record is not given back without a checkpoint that the store has refused %i times', async (refusals, expected) => {
     const s = await stage(backend)
     const a = s.actor()

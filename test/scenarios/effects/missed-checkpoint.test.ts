@@ -120,6 +120,21 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     expect(await s.world.run(order)).toHaveProperty(['checkpoints', 'in-stock'])
   })
 
+  test('I11 it is sent on while the next step runs, which may never end', async () => {
+    const s = await stage(backend)
+    const a = await s.actorAtWork()
+    const options = { store: a.store, operation: 'order', key: 1, timeoutMs: 12_000, onEvent: a.onEvent }
+    void outcome(
+      withIdempotency(options, async ({ checkpoint }) => {
+        await checkpoint('charge', () => a.wire.cut('throttle'))
+        void sleep(a.client.timer, 1000).then(() => a.wire.heal())
+        await checkpoint('ship', () => never)
+      }),
+    )
+    await s.world.advance(11_000)
+    expect(await s.world.run(s.record('order', 1))).toHaveProperty(['checkpoints', 'charge'])
+  })
+
   test('I11 later steps do not wait for it: an outage longer than the lease costs no second charge', async () => {
     const s = await stage(backend)
     const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
