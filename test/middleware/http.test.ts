@@ -32,6 +32,7 @@ describe('options are checked when the handler is made', () => {
     ['fingerprnt', () => httpIdempotency(fine, { ...valid, fingerprnt: 1 } as never)],
     ['fingerprint', () => httpIdempotency(fine, { ...valid, fingerprint: 'body' as never })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: 500 as never })],
+    ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: (status) => ({ 200: true })[status] as boolean })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: ((response: Response) => response.ok) as never })],
     ['methods', () => httpIdempotency(fine, { ...valid, methods: [] })],
     ['methods', () => httpIdempotency(fine, { ...valid, methods: ['*'] })],
@@ -321,18 +322,6 @@ describe('Lambda', () => {
       statuses.push((await onLambda(httpEvent({ ...sent, query }), context)).statusCode, (await fetched(request)).status)
     }
     expect(statuses).toEqual([201, 201, 201, 201, 422, 422])
-  })
-
-  test('a status that a storeWhen has no answer for is stored as by default, with a warning', async () => {
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
-    onTestFinished(() => warn.mockRestore())
-    const stored: Record<number, boolean> = { 200: true }
-    const pay = vi.fn(() => new Response(null, { status: 201 }))
-    const handler = fetchIdempotency(pay, { ...options(), storeWhen: (status) => stored[status] as boolean })
-    await handler(post())
-    await handler(post())
-    expect(pay).toHaveBeenCalledTimes(1)
-    expect(String(warn.mock.calls[0]?.[0])).toContain('storeWhen')
   })
 
   test('a default that a middleware has added to the single query of a REST event is no other request', async () => {

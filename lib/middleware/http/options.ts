@@ -1,7 +1,7 @@
 import { METHODS, STATUS_CODES } from 'node:http'
 import { readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
-import { answered, askHook } from '../../events.ts'
+import { askHook } from '../../events.ts'
 import { type IdempotencyOptions, type Payload, type Plan, planOf, unrejected } from '../../idempotency/options.ts'
 import { type Asked, defaultFingerprint } from './request.ts'
 
@@ -139,8 +139,14 @@ const isFinal = (statusCode: number): boolean => statusCode < 500 && !PASSING.ha
 /** The handler has run when this is asked: a judge that throws must not make it run again. */
 function judge(given: HttpIdempotencyOptions<unknown>['storeWhen']): (statusCode: number) => boolean {
   if (!given) return isFinal
+  const answers = Object.keys(STATUS_CODES).map((status) => readable(() => ({ stores: unrejected(given(Number(status))) })))
   // Elsewhere it is a function of the result. Such a one refuses every number, and each repetition would run.
-  if (Object.keys(STATUS_CODES).every((status) => readable(() => !unrejected(given(Number(status))))))
+  if (answers.every((answer) => answer && !answer.stores))
     throw configInvalid('storeWhen', 'stores no response at all. It gets the status, a number: (status) => status < 400.')
-  return (statusCode) => askHook('storeWhen', () => answered(given(statusCode)), isFinal(statusCode))
+  if (answers.some((answer) => answer && answer.stores === undefined))
+    throw configInvalid(
+      'storeWhen',
+      'returns undefined for some statuses. Return true or false for each: (status) => status < 400.',
+    )
+  return (statusCode) => askHook('storeWhen', () => given(statusCode), isFinal(statusCode))
 }
