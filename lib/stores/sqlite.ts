@@ -140,8 +140,13 @@ class FileRows implements SqliteRows {
    * and all that we have appended with it. Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
    */
   #rewriteLog(): void {
-    if (!this.#isLogRewritten) this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
-    this.#isLogRewritten = true
+    try {
+      if (!this.#isLogRewritten) this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+      this.#isLogRewritten = true
+    } catch (error) {
+      // The caller is reading on this connection: a later write tries again.
+      if (codeOf(error) !== SQLITE_LOCKED) throw error
+    }
   }
 
   #look(get: SqliteStatement, key: string): Seen {
@@ -264,7 +269,9 @@ function failure(cause: unknown, maybeApplied: boolean): AlonceError {
 }
 
 const SQLITE_BUSY = 5
-const isBusy = (cause: unknown): boolean => (((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff) === SQLITE_BUSY
+const SQLITE_LOCKED = 6
+const codeOf = (cause: unknown): number => ((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff
+const isBusy = (cause: unknown): boolean => codeOf(cause) === SQLITE_BUSY
 
 const ifLocked =
   (key: string) =>

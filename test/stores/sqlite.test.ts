@@ -137,6 +137,17 @@ test('what another process has left in the log is written anew before the first 
   for (const rows of [earlier, later, withoutLog]) rows.close()
 })
 
+test('the first write may come while the caller goes through rows of its own', async () => {
+  const database = new DatabaseSync(join(folder, 'iterated.db'))
+  const rows = sqliteRows({ database })
+  await rows.load('k')
+  database.exec('CREATE TABLE own (id); INSERT INTO own VALUES (1), (2)')
+  const own = database.prepare('SELECT id FROM own').iterate()
+  own.next()
+  expect(await rows.swap('k', undefined, { ...row(1), untilMs: EVER })).toMatchObject({ applied: true })
+  own.return?.()
+})
+
 test('a wrong option is told at construction', () => {
   const optionOf = (options: object): string | undefined => {
     try {
