@@ -174,8 +174,7 @@ export class Checkpoints {
     const { lease } = this.#claim
     const text = this.#unsent.get(name)
     if (text === undefined) return
-    const send = (options: SendOptions): Promise<unknown> =>
-      lease.isClosed ? Promise.resolve() : this.#execute(name, text, options)
+    const send = (options: SendOptions): Promise<unknown> => (lease.end ? Promise.resolve() : this.#execute(name, text, options))
     this.#claim.sendUntilAnswered(this.#claim.startTiming(), send).catch(() => undefined)
   }
 

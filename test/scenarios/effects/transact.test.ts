@@ -384,6 +384,20 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(await s.accounts.read('alice')).toMatchObject({ cents: 5 })
   })
 
+  test('I11 a missed checkpoint is sent on while a transaction waits, which may be refused', async () => {
+    const s = await effectsStage()
+    const a = await s.actorAtWork()
+    const store = transacting(a, () => new Promise(() => undefined))
+    void withIdempotency({ ...options(a), store, leaseMs: 20_000 }, async ({ checkpoint, transact }) => {
+      await checkpoint('charge', () => a.wire.cut('throttle'))
+      await transact([s.accounts.add('alice', 5)], 'paid')
+    })
+    await s.world.advance(9000)
+    a.wire.heal()
+    await s.world.advance(5000)
+    expect(await s.world.run(s.record('pay', 'p1'))).toHaveProperty(['checkpoints', 'charge'])
+  })
+
   test('after it, the handle changes nothing more', async () => {
     const s = await effectsStage()
     const a = s.actor()
