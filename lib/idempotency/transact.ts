@@ -9,9 +9,8 @@ export type TransactionOutcome =
   | { readonly outcome: 'completed'; readonly value: unknown; readonly within?: Within }
   | { readonly outcome: 'lost' | 'uncertain'; readonly error: AlonceError }
 
-/** As they are now: each sending reads them anew, and the caller may use its objects again. Those with a cycle are refused later. */
-export const snapshotOf = (items: readonly TransactItem[]): readonly TransactItem[] =>
-  (readable(() => copyOf(items)) as TransactItem[] | undefined) ?? items
+/** As it is now, for what is read later: the caller may use its objects again. One with a cycle is refused where it is read. */
+export const snapshotOf = <T>(given: T): T => (readable(() => copyOf(given)) as T | undefined) ?? given
 
 function copyOf(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(copyOf)

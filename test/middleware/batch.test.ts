@@ -1,5 +1,5 @@
 import middy from '@middy/core'
-import { AlonceError, currentOperation, makeLocked, type Store, tryAcquireLock } from 'alonce'
+import { AlonceError, currentOperation, makeIdempotent, makeLocked, type Store, tryAcquireLock } from 'alonce'
 import { idempotentBatch, idempotentDynamoDBBatch, idempotentKinesisBatch, type RecordFailure } from 'alonce/batch'
 import { memoryStore } from 'alonce/memory'
 import { locked } from 'alonce/middy'
@@ -337,3 +337,40 @@ test.each(['aws:sqs', 'aws:kinesis', 'aws:dynamodb'])(
 function orderIdOf(record: { readonly body: string }): string {
   return (JSON.parse(record.body) as { id: string }).id
 }
+
+describe('a function that fills one object anew for each record', () => {
+  const Records = ['o1', 'o2', 'o3'].map((id) => message(id))
+  const shared = { id: '' }
+  const filled = (record: { readonly body: string }) => Object.assign(shared, { id: orderIdOf(record) })
+
+  test.each([
+    ['key', { key: filled }],
+    ['scope', { key: () => 'k', scope: filled }],
+  ])('as the %s: no message is taken for a duplicate of another', async (_, identity) => {
+    const ran: string[] = []
+    const handler = idempotentBatch((record) => ran.push(orderIdOf(record)), { ...once(), ...identity, concurrency: 1 })
+    expect(identifiers(await handler({ Records }, context))).toEqual([])
+    expect(ran.sort()).toEqual(['o1', 'o2', 'o3'])
+  })
+
+  test('as the fingerprint: another payload under the same key is returned', async () => {
+    const handler = idempotentBatch(() => undefined, { ...once(), key: () => 'k', fingerprint: filled })
+    const returned = identifiers(await handler({ Records }, context))
+    expect(returned).toEqual(Records.slice(1).map(({ messageId }) => messageId))
+  })
+})
+
+test('a context without a remaining time sets no limit, as in the other entrances', async () => {
+  let runs = 0
+  const handler = idempotentBatch(() => ++runs, { ...once(), key: orderIdOf })
+  expect(identifiers(await handler({ Records: [message('o1')] }, {} as never))).toEqual([])
+  expect(runs).toBe(1)
+})
+
+test('a record has the same fingerprint in a batch and in a wrapped function', async () => {
+  const payload = { b: Buffer.from('x'), 10: [undefined, -0], a: new Date(0), 2: { gone: undefined } }
+  const options = { store: memoryStore(), operation: 'ship', key: () => 'k', fingerprint: () => payload }
+  await makeIdempotent(() => undefined, options)()
+  const handler = idempotentBatch(() => expect.unreachable(), options)
+  expect(identifiers(await handler({ Records: [message('o1')] }, context))).toEqual([])
+})

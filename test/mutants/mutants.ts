@@ -612,7 +612,7 @@ const bugs = {
     },
     {
       name: 'a handler changes the key of another message',
-      find: 'key: fixed(() => key([record])),',
+      find: 'key: fixed(() => snapshotOf(key([record]))),',
       replace: 'key: () => key([record]),',
     },
     {

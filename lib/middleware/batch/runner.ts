@@ -1,11 +1,12 @@
 import { checkCall, refuseStream } from '../../check.ts'
 import { AlonceError, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
-import { onceKey } from '../../idempotency/key.ts'
+import { canonicalJson, onceKey } from '../../idempotency/key.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
-import { type LambdaContext, TimeLimit } from '../../lease/invocation.ts'
+import { snapshotOf } from '../../idempotency/transact.ts'
+import { findContext, type LambdaContext, TimeLimit } from '../../lease/invocation.ts'
 import { readClock } from '../../stores/server-clock.ts'
 import type { BatchSettings, RecordFailure, RecordHandler } from './options.ts'
 import { refusalByReading } from './reading-first.ts'
@@ -41,7 +42,7 @@ export async function runBatch<R, C extends LambdaContext>(
   checkCall(event, context)
   const { plan, concurrency, minRemainingMs } = batch.settings
   const { clock } = plan.store.runtime
-  const limit = TimeLimit.ofInvocation(context, readClock(clock))
+  const limit = TimeLimit.ofInvocation(findContext([context]), readClock(clock))
   const mayStart = (): boolean => limit.workLeftMs(readClock(clock)) > minRemainingMs
   // Before any handler runs, which may change its record.
   const identifiers = records.map((record) => identifierOf(batch.source, record))
@@ -83,13 +84,14 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
 
 const malformed = (): AlonceError => new AlonceError('KEY_INVALID', 'A record of the batch is not an object.')
 
+/** With copies: a function may fill one object anew for each record. */
 function fixedPlan(plan: Plan, record: unknown): Plan {
   const { key, scope, fingerprint, label } = plan
   return {
     ...plan,
-    key: fixed(() => key([record])),
-    scope: scope && fixed(() => scope([record])),
-    fingerprint: fingerprint && fixed(() => fingerprint([record])),
+    key: fixed(() => snapshotOf(key([record]))),
+    scope: scope && fixed(() => snapshotOf(scope([record]))),
+    fingerprint: fingerprint && fixed(() => JSON.parse(canonicalJson({ payload: fingerprint([record]) })).payload),
     label: label && fixed(() => label([record])),
   }
 }
