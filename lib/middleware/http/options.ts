@@ -21,7 +21,7 @@ export interface HttpIdempotencyOptions<Q>
    */
   readonly fingerprint?: ((request: Q, body: Uint8Array) => Payload) | undefined
   /** Which responses are stored; after another one the next request runs, unless `onCrash` holds failures. Default: all but those
-   * that depend on the caller or on the moment: 401, 403, 407, 408, 409, 423, 425, 429 and 5xx. */
+   * that depend on the caller or on the moment: 401, 403, 407, 408, 409, 423, 425, 429, 499 and 5xx. */
   readonly storeWhen?: ((statusCode: number) => boolean) | undefined
   /**
    * Headers of the response that are neither stored nor replayed; the first caller gets them. `Set-Cookie` is never stored.
@@ -133,7 +133,7 @@ function checkedStatuses(given: Partial<ProblemStatuses> | undefined): Partial<P
 const NEVER_STORED = ['set-cookie', 'transfer-encoding', 'connection', 'keep-alive', 'x-middleware-set-cookie']
 
 /** An answer that depends on the caller's permissions or on the moment may be another one next time. */
-const PASSING: ReadonlySet<number> = new Set([401, 403, 407, 408, 409, 423, 425, 429])
+const PASSING: ReadonlySet<number> = new Set([401, 403, 407, 408, 409, 423, 425, 429, 499])
 const isFinal = (statusCode: number): boolean => statusCode < 500 && !PASSING.has(statusCode)
 
 /** The handler has run when this is asked: a judge that throws must not make it run again. */

@@ -41,6 +41,7 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
   test.each([
     [504, 409],
     [408, 409],
+    [499, 409],
     [401, 401],
   ])('H1 by default, the request after a %i gets %i', async (status, next) => {
     const s = await stage(backend)

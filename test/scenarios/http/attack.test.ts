@@ -11,7 +11,7 @@ import { type Entrance, entrances, httpEvent, restEvent } from './entrances.ts'
 import { counting, open, payment, places, problem, text } from './stage.ts'
 
 describe.each(places)('$name', (place) => {
-  test.each([401, 403, 407, 408, 409, 423, 425, 429, 500, 503])(
+  test.each([401, 403, 407, 408, 409, 423, 425, 429, 499, 500, 503])(
     'H1 an answer of %i depends on the caller or the moment: it is not kept',
     async (status) => {
       const s = await open(place)
