@@ -50,6 +50,29 @@ test('I33 nor is a file that is locked against reading', async () => {
   rows.close()
 })
 
+test('a writer that does not go on stops this process for a few waits only: in a quorum, the other members have to be heard', async () => {
+  const path = join(folder, 'stuck.db')
+  const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
+  const rows = sqliteRows({ database })
+  const waitMs = () => database.prepare('PRAGMA busy_timeout').get()?.['timeout']
+  const write = () => rows.swap('k', undefined, { ...row(1), untilMs: EVER })
+  await rows.load('k')
+  const usualMs = waitMs()
+  other.exec('BEGIN IMMEDIATE')
+  const waits: unknown[] = []
+  for (let round = 0; round < 10; round++) {
+    waits.push(waitMs())
+    await rows.load('k')
+    await expect(write()).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key: 'k', maybeApplied: false })
+  }
+  expect([waits[1], waits.at(-1)]).toEqual([usualMs, 0])
+  other.close()
+  expect(await write()).toMatchObject({ applied: true })
+  await rows.load('k')
+  expect(waitMs()).toBe(usualMs)
+  rows.close()
+})
+
 describe('rows', () => {
   const rows = sqliteRows({ path: join(folder, 'rows.db') })
   afterAll(() => rows.close())
