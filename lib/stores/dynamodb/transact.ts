@@ -135,7 +135,7 @@ async function marshaller(): Promise<Marshall> {
     const { marshall } = await import('@aws-sdk/util-dynamodb')
     return (values) => marshall(values, { removeUndefinedValues: true })
   } catch (cause) {
-    const message = 'The package @aws-sdk/lib-dynamodb could not be loaded. If it is missing: npm install @aws-sdk/lib-dynamodb'
+    const message = 'A package could not be loaded. If it is missing: npm install @aws-sdk/lib-dynamodb @aws-sdk/util-dynamodb'
     throw new AlonceError('CONFIG_INVALID', message, { option: 'items', cause })
   }
 }
