@@ -3,7 +3,16 @@ import { callable, readable } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { isPromise } from '../../events.ts'
 import { unrejected } from '../../idempotency/options.ts'
-import { type Ending, endAll, isMiddysTimeout, isStillRunning, type MiddyRequest, registryOf, type Trace } from './request.ts'
+import {
+  detachContext,
+  type Ending,
+  endAll,
+  isMiddysTimeout,
+  isStillRunning,
+  type MiddyRequest,
+  registryOf,
+  type Trace,
+} from './request.ts'
 
 /** The second argument of middy, as the installed major knows it. */
 export type PluginConfig = NonNullable<Parameters<typeof middy>[1]>
@@ -37,6 +46,7 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
     requestStart(request) {
       if (!request) throw configInvalid('config', 'of aloncePlugin needs middy 6.4.5 or later: update @middy/core.')
       watch(request as MiddyRequest, takeTurn)
+      detachContext(request as MiddyRequest)
       config.requestStart?.(request)
     },
     beforeHandler() {

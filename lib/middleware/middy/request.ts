@@ -53,6 +53,8 @@ interface Registry {
   readonly taken: Taken[]
   trace: Trace | undefined
   handles: Handles | undefined
+  /** One that was made for this request alone. */
+  context?: object
 }
 
 /**
@@ -170,11 +172,21 @@ export function expose<Name extends keyof Handles>(request: MiddyRequest, name: 
   if (!registry.handles) {
     registry.handles = {}
     const alonce = { value: registry.handles, enumerable: true, writable: true, configurable: true }
-    const own = Object.isExtensible(request.context) && !('alonce' in request.context)
+    const own = Object.isExtensible(request.context) && (request.context === registry.context || !('alonce' in request.context))
     if (own) Object.defineProperty(request.context, 'alonce', alonce)
     else request.context = Object.create(request.context, { alonce })
   }
   registry.handles[name] = handle
+}
+
+/**
+ * Before any middleware can keep a context that has another request's handles: `expose` would put another in its place, and the code
+ * that has kept it would pay with the other's downstream keys.
+ */
+export function detachContext(request: MiddyRequest): void {
+  if (!('alonce' in Object(request.context))) return
+  request.context = Object.create(request.context)
+  registryOf(request).context = request.context
 }
 
 function takeOut(request: MiddyRequest, by: symbol): Taken | undefined {

@@ -1,4 +1,4 @@
-import { idempotent, locked } from 'alonce/middy'
+import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { aloneOptions, answering, hosts, type MiddyStage, onceOptions, open, type Payment, payment, throwing } from './stage.ts'
 
@@ -238,6 +238,27 @@ describe.each(hosts)('the order of middlewares on $name under middy $major', (ho
     expect([await s.holder('p1'), await s.holder('p2')]).toEqual([undefined, undefined])
     await expectNothingHeld(s, 'p1')
     await expectNothingHeld(s, 'p2')
+  })
+
+  test.each([
+    ['is used again', (context: object) => context],
+    ['is a copy of another request’s', (context: object) => ({ ...context })],
+  ])('I18 a context that %s, and that an earlier middleware has kept, shows the operation of this request', async (_, next) => {
+    const s = await open(host)
+    let kept: { readonly alonce?: { readonly operation: { readonly key: string } } } = {}
+    const handler = s
+      .middy(aloncePlugin())
+      .before((request) => {
+        kept = request.context as typeof kept
+      })
+      .use(idempotent(s.once))
+      .handler(async (_, context) => [context.alonce.operation.key, kept.alonce?.operation.key, context.awsRequestId])
+    const seen = async (id: string, context: object) => (await s.world.run(s.start(handler, payment(id), context))) as string[]
+    const context = { awsRequestId: 'r' }
+    const [first] = await seen('p1', context)
+    const [second, ...rest] = await seen('p2', next(context))
+    expect(second).not.toBe(first)
+    expect(rest).toEqual([second, 'r'])
   })
 
   test('I18 each invocation has its own deadline', async () => {
