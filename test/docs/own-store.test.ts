@@ -5,12 +5,14 @@ import { afterAll, describe, expect, it, onTestFinished, test } from 'vitest'
 import type { Rows } from '../../lib/stores/rows/rows.ts'
 import { storeConformance } from '../../lib/testing/index.ts'
 import { missing, startMariaDB } from '../../scripts/servers.ts'
+import { EVER } from '../support/memory-rows.ts'
 import { rowsBackend } from '../support/rows-backend.ts'
 import { silentNetwork } from '../support/silent-network.ts'
 import { World } from '../support/world.ts'
 
 interface Example {
   readonly TABLE: string
+  storePool(url: string): Pool
   readonly MysqlRows: new (pool: Pool) => Rows
 }
 
@@ -29,7 +31,7 @@ async function exampleOf(page: string): Promise<Example> {
 const reason = missing('mariadb')
 if (reason !== undefined) test.skip(`the store for MySQL in docs/guides/own-store.md (${reason})`, () => undefined)
 else {
-  const [{ TABLE, MysqlRows }, server] = await Promise.all([exampleOf('guides/own-store.md'), startMariaDB()])
+  const [{ TABLE, MysqlRows, storePool }, server] = await Promise.all([exampleOf('guides/own-store.md'), startMariaDB()])
   const pool = createPool(server.url)
   await pool.query(TABLE)
   afterAll(async () => {
@@ -45,6 +47,14 @@ else {
     network.silence()
     await expect(rows.load('silent')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
     expect(await rows.load('silent')).toMatchObject({ row: undefined })
+  })
+  test('the store for MySQL commits also on a server whose autocommit is off', async () => {
+    await pool.query('SET GLOBAL autocommit = 0')
+    onTestFinished(async () => void (await pool.query('SET GLOBAL autocommit = 1')))
+    const own = storePool(server.url)
+    await new MysqlRows(own).swap('committed', undefined, { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER })
+    await own.end()
+    expect(await new MysqlRows(pool).load('committed')).toMatchObject({ row: { version: 1 } })
   })
   const backend = rowsBackend('mysql', async () => ({
     rows: new MysqlRows(pool),
