@@ -171,10 +171,9 @@ export function expose<Name extends keyof Handles>(request: MiddyRequest, name: 
   const registry = registryOf(request)
   if (!registry.handles) {
     registry.handles = {}
-    const alonce = { value: registry.handles, enumerable: true, writable: true, configurable: true }
     const own = Object.isExtensible(request.context) && (request.context === registry.context || !('alonce' in request.context))
-    if (own) Object.defineProperty(request.context, 'alonce', alonce)
-    else request.context = Object.create(request.context, { alonce })
+    if (own) Object.defineProperty(request.context, 'alonce', member(registry.handles))
+    else request.context = inheriting(request.context, registry.handles)
   }
   registry.handles[name] = handle
 }
@@ -184,10 +183,17 @@ export function expose<Name extends keyof Handles>(request: MiddyRequest, name: 
  * that has kept it would pay with the other's downstream keys.
  */
 export function detachContext(request: MiddyRequest): void {
-  if (!('alonce' in Object(request.context))) return
-  request.context = Object.create(request.context)
+  const { alonce } = Object(request.context)
+  if (!alonce) return
+  request.context = inheriting(request.context, alonce)
   registryOf(request).context = request.context
 }
+
+const member = (value: Handles): PropertyDescriptor => ({ value, enumerable: true, writable: true, configurable: true })
+
+/** With the members as its own too: `{ ...context }` would lose them. */
+const inheriting = (context: object, handles: Handles): object =>
+  Object.create(context, { ...Object.getOwnPropertyDescriptors(context), alonce: member(handles) })
 
 function takeOut(request: MiddyRequest, by: symbol): Taken | undefined {
   const { taken } = registryOf(request)

@@ -261,6 +261,19 @@ describe.each(hosts)('the order of middlewares on $name under middy $major', (ho
     expect(rest).toEqual([second, 'r'])
   })
 
+  test.each([
+    ['with', aloncePlugin],
+    ['without', () => ({})],
+  ])('I18 %s the plugin, a copy of the context of a second request has all that the caller has put in', async (_, plugin) => {
+    const s = await open(host)
+    const handler = s
+      .middy(plugin())
+      .use(idempotent(s.once))
+      .handler(async (_, context) => Object.keys({ ...context }).sort())
+    const context = { user: 'ann' }
+    for (const id of ['p1', 'p2']) expect(await s.world.run(s.start(handler, payment(id), context))).toEqual(['alonce', 'user'])
+  })
+
   test('I18 each invocation has its own deadline', async () => {
     const s = await open(host)
     const handler = s
