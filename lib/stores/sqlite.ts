@@ -77,10 +77,10 @@ export interface SqliteRows extends Rows {
 /** Waiting for another process stops this one, so it is short: the row store tries again. */
 const BUSY_MS = 250
 /** After so many in a row the other stands still. More would keep this process from hearing the other members of a quorum. */
-const MAX_VAIN_WAITS = 6
+const MAX_VAIN_WAITS = 12
 
 // With `synchronous = NORMAL` a power cut could take back the last commits: a lock would be granted twice.
-const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
+const SETUP = `PRAGMA busy_timeout = ${BUSY_MS}; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
 CREATE TABLE IF NOT EXISTS alonce (key TEXT PRIMARY KEY NOT NULL, version INTEGER NOT NULL, body TEXT NOT NULL, purge_at INTEGER);
 CREATE INDEX IF NOT EXISTS alonce_purge_at ON alonce (purge_at)`
 
@@ -99,7 +99,6 @@ class FileRows implements SqliteRows {
   #statements: Statements | undefined
   #isClosed = false
   #isLogRewritten = false
-  #busyMs: number | undefined
   /** Since the last write. */
   #vainWaits = 0
 
@@ -165,9 +164,10 @@ class FileRows implements SqliteRows {
    */
   async #transaction<A>(begin: string, work: (statements: Statements) => A): Promise<A> {
     let isCommitting = false
+    const waits = this.#vainWaits < MAX_VAIN_WAITS
     try {
-      this.#setWait()
       this.#statements ??= prepared(this.#database)
+      if (!waits) this.#database.exec('PRAGMA busy_timeout = 0')
       if (begin !== 'BEGIN') this.#rewriteLog()
       this.#database.exec(begin)
       if (begin !== 'BEGIN') this.#vainWaits = 0
@@ -183,13 +183,9 @@ class FileRows implements SqliteRows {
     } catch (error) {
       if (isBusy(error)) this.#vainWaits++
       throw failure(error, isCommitting)
+    } finally {
+      if (!waits) readable(() => this.#database.exec(`PRAGMA busy_timeout = ${BUSY_MS}`))
     }
-  }
-
-  #setWait(): void {
-    const busyMs = this.#vainWaits < MAX_VAIN_WAITS ? BUSY_MS : 0
-    if (busyMs !== this.#busyMs) this.#database.exec(`PRAGMA busy_timeout = ${busyMs}`)
-    this.#busyMs = busyMs
   }
 }
 

@@ -50,26 +50,33 @@ test('I33 nor is a file that is locked against reading', async () => {
   rows.close()
 })
 
-test('a writer that does not go on stops this process for a few waits only: in a quorum, the other members have to be heard', async () => {
+test('a writer that does not go on stops this process for some waits only: in a quorum, the other members have to be heard', async () => {
   const path = join(folder, 'stuck.db')
   const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
-  const rows = sqliteRows({ database })
-  const waitMs = () => database.prepare('PRAGMA busy_timeout').get()?.['timeout']
-  const write = () => rows.swap('k', undefined, { ...row(1), untilMs: EVER })
-  await rows.load('k')
-  const usualMs = waitMs()
-  other.exec('BEGIN IMMEDIATE')
-  const waits: unknown[] = []
-  for (let round = 0; round < 10; round++) {
-    waits.push(waitMs())
-    await rows.load('k')
-    await expect(write()).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key: 'k', maybeApplied: false })
+  const waitMs = () => Number(database.prepare('PRAGMA busy_timeout').get()?.['timeout'])
+  const waits: number[] = []
+  const exec = (sql: string): void => {
+    if (sql === 'BEGIN IMMEDIATE') waits.push(waitMs())
+    database.exec(sql)
   }
-  expect([waits[1], waits.at(-1)]).toEqual([usualMs, 0])
-  other.close()
-  expect(await write()).toMatchObject({ applied: true })
-  await rows.load('k')
+  const rows = sqliteRows({ database: { exec, prepare: (sql) => database.prepare(sql) as never, close: () => database.close() } })
+  const write = (key: string) => rows.swap(key, undefined, { ...row(1), untilMs: EVER })
+  await write('first')
+  const usualMs = waitMs()
+  database.exec('PRAGMA busy_timeout = 1')
+  other.exec('BEGIN IMMEDIATE')
+  for (let round = 0; round < 20; round++) {
+    await rows.load('k')
+    await expect(write('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key: 'k', maybeApplied: false })
+  }
+  // For as long as a call lasts by default: calls that come together outlast a writer that is only slow.
+  expect(waits.filter((ms) => ms === 1).length * usualMs).toBeGreaterThanOrEqual(3000)
+  expect(waits.at(-1)).toBe(0)
+  // The database is its owner's too.
   expect(waitMs()).toBe(usualMs)
+  other.close()
+  for (const key of ['k', 'next']) expect(await write(key)).toMatchObject({ applied: true })
+  expect(waits.at(-1)).toBe(usualMs)
   rows.close()
 })
 
