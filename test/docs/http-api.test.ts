@@ -1,23 +1,55 @@
 import { execFile } from 'node:child_process'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
+import { createServer, type RequestListener, request } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { embedded } from '../server/running.ts'
 
 const page = readFileSync(join(import.meta.dirname, '../../docs/reference/http-api.md'), 'utf8')
 
-async function outputOf(language: string, program: string): Promise<string> {
-  const { address } = await embedded()
+async function balancer(listener: RequestListener): Promise<string> {
+  const server = createServer(listener).listen(0, '127.0.0.1')
+  onTestFinished(() => void server.close())
+  await once(server, 'listening')
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+async function outputOf(language: string, program: string, given?: string): Promise<string> {
+  const address = given ?? (await embedded()).address
   const [, example = ''] = new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, 'ms').exec(page) ?? []
   const env = { ...process.env, no_proxy: '*' }
   return (await promisify(execFile)(program, ['-c', example.replace('127.0.0.1:7420', address)], { env })).stdout
 }
 
 test('the example with curl takes a lock, and gives it back', async () => {
-  expect(await outputOf('sh', 'sh')).toMatch(/"acquired".*\nWork here.*\n.*"released"/)
+  expect(await outputOf('sh', 'sh')).toMatch(/^Work here.*\n.*"released"/)
 })
 
 test('the example in Python charges once', async () => {
   expect(await outputOf('python', 'python3')).toBe("charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n")
+})
+
+test('the example with curl does not take a balancer’s redirect for the lock', async () => {
+  const address = await balancer((_, response) => response.writeHead(308, { location: 'https://alonce.test/' }).end())
+  expect(await outputOf('sh', 'sh', address)).toBe('')
+})
+
+test('the example in Python sends its result again after a balancer’s 502 and 504', async () => {
+  const { address } = await embedded()
+  const failures = [502, 504]
+  const front = await balancer((asked, response) => {
+    const failure = asked.url?.endsWith('/complete') && failures.shift()
+    if (failure) return void response.writeHead(failure).end('<html>')
+    const { method, headers, url } = asked
+    asked.pipe(
+      request(`http://${address}${url}`, { method, headers, agent: false }, (answer) =>
+        answer.pipe(response.writeHead(answer.statusCode ?? 500, answer.headers)),
+      ),
+    )
+  })
+  expect(await outputOf('python', 'python3', front)).toBe("charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n")
+  expect(failures).toEqual([])
 })
