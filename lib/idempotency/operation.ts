@@ -22,7 +22,7 @@ export interface Operation {
    * an unprotected run.
    */
   readonly signal: LeaseSignal
-  /** False when it runs without a record (`run-unprotected`). */
+  /** False when it runs without a record (`run-unprotected`). `transact` then throws `STORE_UNAVAILABLE`, also where only the key is missing. */
   readonly isProtected: boolean
   /**
    * The idempotency key for another system, such as a payment provider: the same for every attempt, after a failure and a
@@ -46,7 +46,7 @@ export interface Operation {
    * At most 32 for an operation. An attempt that fails waits for those under way, and so does a lock within it; one that returns aborts them. A step holds its
    * whole database transaction: a rollback does not take a checkpoint back.
    *
-   * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError
+   * @throws LeaseEndedError for a new step, when the attempt has ended or lost its record; AlonceError
    * `CONFIG_INVALID` for the name or for too many, `HELD_BY_CALLER` within itself, `RECORD_UNREADABLE`
    */
   checkpoint<T>(name: string, fn: () => T): Promise<Awaited<T>>
