@@ -217,7 +217,7 @@ describe('cdk synth', () => {
     }
   })
 
-  test('works without network and credentials, and gives the same stack', async () => {
+  test('works without network and credentials, and gives the same stack', { tags: 'slow' }, async () => {
     const { output, folder } = await cdk('synth', '--quiet', '--context', 'alonce:alarmEmail=on-call@shop.example')
     expect(output).not.toMatch(/notices|telemetry/i)
     const synthesized = JSON.parse(readFileSync(join(folder, 'Alonce.template.json'), 'utf8')) as Template

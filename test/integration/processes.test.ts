@@ -43,7 +43,17 @@ async function finish(clients: readonly Client[]): Promise<void> {
   expect(clients.flatMap((client) => client.unexpected)).toEqual([])
 }
 
-describe.each(Object.entries(places))('real processes on %s', (_, { missing, open }) => {
+/** Beside a server, the whole crowd takes both cores for a minute. */
+const crowds = Object.entries(places).flatMap(([name, place]) => {
+  const whole = { name, ...place, contenders: 200, duplicates: 500, tags: [] as string[] }
+  if (name === 'one SQLite file') return [whole]
+  return [
+    { ...whole, contenders: 40, duplicates: 100 },
+    { ...whole, tags: ['slow'] },
+  ]
+})
+
+describe.each(crowds)('real processes on $name', ({ missing, open, contenders, duplicates, tags }) => {
   beforeEach(({ skip }) => skip(missing !== undefined, missing))
 
   async function start(orders: Omit<Orders, 'place'>): Promise<Client> {
@@ -55,10 +65,12 @@ describe.each(Object.entries(places))('real processes on %s', (_, { missing, ope
   const startAll = (role: 'contender' | 'caller', { keys, each }: { keys: readonly string[]; each: number }): Promise<Client[]> =>
     Promise.all(Array.from({ length: PROCESSES }, (_, index) => start({ name: `p${index}`, role, keys, count: each })))
 
-  test('V1 V2 V3 L12 200 contenders for one lock from 4 processes, and a holder that was killed: all of them hold it, one by one', async () => {
+  test(`V1 V2 V3 L12 ${contenders} contenders for one lock from 4 processes, and a holder that was killed: all of them hold it, one by one`, {
+    tags,
+  }, async () => {
     const key = `contended-${randomUUID()}`
     const victim = await start({ name: 'victim', role: 'stuck-contender', keys: [key], count: 1 })
-    const clients = await startAll('contender', { keys: [key], each: 200 / PROCESSES })
+    const clients = await startAll('contender', { keys: [key], each: contenders / PROCESSES })
     await run([victim])
     const stuck = await victim.stuck
     await run(clients)
@@ -71,18 +83,20 @@ describe.each(Object.entries(places))('real processes on %s', (_, { missing, ope
     // It may have renewed while it lived, and believed until it was killed.
     const killed: Hold = { what: 'hold', ...rest, grantedAt, believedUntil: Math.min(killedAt, grantedAt + LEASE_MS) }
     const holds = clients.flatMap((client) => client.entries)
-    expect(holds).toHaveLength(200)
+    expect(holds).toHaveLength(contenders)
     expect(problems([killed, ...holds])).toEqual([])
   })
 
-  test('V1-V4 500 duplicates of five operations from 4 processes, an owner killed and another frozen: each is completed once', async () => {
+  test(`V1-V4 ${duplicates} duplicates of five operations from 4 processes, an owner killed and another frozen: each is completed once`, {
+    tags,
+  }, async () => {
     const id = randomUUID()
     const [plain, again, failing, killed, frozen] = ['plain', 'again', 'fails-first', 'killed', 'frozen'].map(
       (name) => `${name}-${id}`,
     ) as [string, string, string, string, string]
     const dying = await start({ name: 'dying', role: 'stuck-caller', keys: [killed], count: 1 })
     const freezing = await start({ name: 'freezing', role: 'stuck-caller', keys: [frozen], count: 1 })
-    const clients = await startAll('caller', { keys: [plain, again, failing, killed, frozen], each: 500 / PROCESSES })
+    const clients = await startAll('caller', { keys: [plain, again, failing, killed, frozen], each: duplicates / PROCESSES })
     await run([dying, freezing])
     const [death] = await Promise.all([dying.stuck, freezing.stuck])
     dying.signal('SIGKILL')
@@ -101,7 +115,7 @@ describe.each(Object.entries(places))('real processes on %s', (_, { missing, ope
     }
     const calls = clients.flatMap((client) => client.entries) as Execution[]
     const all = [dead, ...(freezing.entries as Execution[]), ...calls]
-    expect(calls).toHaveLength(500)
+    expect(calls).toHaveLength(duplicates)
     expect(problems(all)).toEqual([])
     for (const key of [plain, again, failing, killed, frozen]) {
       const outcomes = all.filter((call) => call.key === key).map((call) => call.outcome)

@@ -73,7 +73,7 @@ describe('the published package', () => {
     expect(await run(bin('publint'), ['--strict', installed], folder)).toContain('All good!')
   })
 
-  test('the types of every subpath resolve', async () => {
+  test('the types of every subpath resolve', { tags: 'slow' }, async () => {
     const report = await run(bin('attw'), [tarball, '--profile', 'esm-only', '--format', 'json'], folder)
     const { analysis } = JSON.parse(report) as { analysis: { entrypoints: object; problems: Problem[] } }
     expect(Object.keys(analysis.entrypoints)).toEqual(expect.arrayContaining(subpaths))

@@ -99,7 +99,7 @@ describe('planted mistakes', () => {
     for (const mutant of quorumMutants) expect(mutate(mutant, sourceOf(mutant))).not.toBe(sourceOf(mutant))
   })
 
-  test('some that are found quickly are found', () => {
+  test('some that are found quickly are found', { tags: 'slow' }, () => {
     const script = join(import.meta.dirname, '../../../scripts/simulate.ts')
     const args = [script, '--quorum', '--mutants', '--seeds', '2000', '--json', ...FOUND_SOON]
     const run = spawnSync(process.execPath, args, { encoding: 'utf8' })
