@@ -20,6 +20,15 @@ const SLICE_MS = 2
 /** A request is sent again after a second. */
 const SLOW_MS = 500
 
+/** Of a request at DynamoDB Local. Its copy may come while it is still there. */
+interface Stay {
+  readonly fromMs: number
+  untilMs?: number
+}
+
+const isSlow = (stay: Stay | undefined): boolean =>
+  stay !== undefined && (stay.untilMs ?? performance.now()) - stay.fromMs > SLOW_MS
+
 /** Keeps the environment to its share of processor time, by SIGSTOP and SIGCONT, until `isOver`. Others may have the rest. */
 async function throttle(environment: Environment, isOver: () => boolean): Promise<void> {
   while (!isOver() && !environment.dead) {
@@ -57,13 +66,14 @@ describe.skipIf(dynamodbMissing)('a function with 128 MB', () => {
   /** Calls a new environment, whose processor is cut when the call begins. */
   async function firstCall(warmUp: boolean): Promise<{ readonly sent: readonly string[]; readonly cpuMs: number }> {
     const sent: string[] = []
-    let isSlow = false
+    const latest = new Map<string, Stay>()
     const network: Network = async ({ step }, forward) => {
       // On a busy machine DynamoDB Local may need longer than a request has: sending it again is right then.
-      if (!isSlow || sent.at(-1) !== step) sent.push(step)
-      const fromMs = performance.now()
+      if (!isSlow(latest.get(step))) sent.push(step)
+      const stay: Stay = { fromMs: performance.now() }
+      latest.set(step, stay)
       const answer = await forward()
-      isSlow = performance.now() - fromMs > SLOW_MS
+      stay.untilMs = performance.now()
       return answer
     }
     const { tableName } = await testTable()
