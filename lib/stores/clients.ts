@@ -1,5 +1,8 @@
+import { createConnection, Socket } from 'node:net'
+import type { AbstractConnector, RedisOptions } from 'ioredis'
 import { configInvalid } from '../errors.ts'
 import { systemRuntime } from '../runtime.ts'
+import { lookup } from './lookup.ts'
 import type { PostgresClient } from './postgres/store.ts'
 import type { NodeRedis } from './redis.ts'
 
@@ -49,6 +52,16 @@ function leaving(pauseMs: number): (error: unknown) => boolean {
   }
 }
 
+/** For `pg`, which has no option for look-ups. It connects to a port and a host, or to the path of a Unix socket. */
+function pgSocket(): Socket {
+  const socket = new Socket()
+  const connect = socket.connect.bind(socket)
+  return Object.assign(socket, {
+    connect: (port: number | string, host?: string) =>
+      connect(host === undefined ? { path: String(port) } : { port: Number(port), host, lookup }),
+  })
+}
+
 export async function withPg(connectionString: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('pg').catch(ifMissing('pg'))
   if (!found) return undefined
@@ -64,6 +77,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
   const pool = new Pool({
     Client: FailingLater as never,
     connectionString,
+    stream: pgSocket,
     max: MAX_CONNECTIONS,
     allowExitOnIdle: true,
     // For the next renewal: a login takes many turns of the event loop and the thread pool, which a busy process does not get in time.
@@ -133,6 +147,27 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
   return { client, close }
 }
 
+/** As the connector of `ioredis`, which has no option for look-ups. */
+function connectorOf(Base: typeof AbstractConnector): NonNullable<RedisOptions['Connector']> {
+  return class extends Base {
+    readonly #options: RedisOptions
+
+    constructor(options: unknown) {
+      super((options as RedisOptions).disconnectTimeout ?? 0)
+      this.#options = options as RedisOptions
+    }
+
+    async connect(): Promise<Socket> {
+      const { host, port = 0, family, path, tls } = this.#options
+      const to = path ? { path } : { host, port, family, lookup }
+      this.stream = tls ? process.getBuiltinModule('node:tls').connect(Object.assign(to, tls)) : createConnection(to)
+      return this.stream.once('error', (error) => {
+        this.firstError = error
+      })
+    }
+  }
+}
+
 /**
  * Both clients of Redis connect when there is something to send, and never by themselves: so a request fails at once while the server is
  * away, nothing is sent that nobody waits for any more, and no timer keeps the process alive.
@@ -141,6 +176,7 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
   const found = await import('ioredis').catch(ifMissing('ioredis'))
   if (!found) return undefined
   const redis = new found.Redis(url, {
+    Connector: connectorOf(found.AbstractConnector),
     lazyConnect: true,
     retryStrategy: () => null,
     connectTimeout: timeoutMs,
@@ -180,7 +216,7 @@ export async function withNodeRedis(url: string, timeoutMs: number): Promise<Con
   if (!found) return undefined
   const redis = found.createClient({
     url,
-    socket: { reconnectStrategy: false, connectTimeout: timeoutMs },
+    socket: { reconnectStrategy: false, connectTimeout: timeoutMs, lookup },
   })
   if (!('destroy' in (redis as object)))
     throw configInvalid(

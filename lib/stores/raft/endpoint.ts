@@ -1,10 +1,9 @@
-import dns from 'node:dns'
 import { readFileSync } from 'node:fs'
 import { type ClientRequest, type IncomingMessage, type RequestOptions, request } from 'node:http'
-import type { LookupFunction } from 'node:net'
 import { readable } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { RaftAddress } from '../address.ts'
+import { lookup } from '../lookup.ts'
 
 const DEFAULT_PORT = 7420
 
@@ -77,25 +76,6 @@ export function get({ host, port, secret, tls }: Endpoint, path: string, more: R
   const headers = { ...more.headers, ...(secret !== undefined && { authorization: `Bearer ${secret}` }) }
   const send = tls ? process.getBuiltinModule('node:https').request : request
   return send({ ...more, ...tls, host, port, path, headers, agent: false, lookup }).end()
-}
-
-/** Who waits for each look-up that is under way. */
-const lookups = new Map<string, Parameters<LookupFunction>[2][]>()
-
-/**
- * One look-up for each name at a time. Node runs two at once, and can't cancel any: those for a lost member whose name gets no answer
- * would pile up in front of all others.
- */
-const lookup: LookupFunction = (host, options, answer) => {
-  const question = JSON.stringify([host, options])
-  const waiting = lookups.get(question)
-  if (waiting) return void waiting.push(answer)
-  const all = [answer]
-  lookups.set(question, all)
-  dns.lookup(host, options, (...found) => {
-    lookups.delete(question)
-    for (const one of all) one(...found)
-  })
 }
 
 /** Why the request was not served. An `AlonceError` if another try can't help. */
