@@ -59,14 +59,14 @@ export interface SqliteStore extends Store {
  */
 export function sqliteStore({ path, database, ...options }: SqliteStoreOptions): SqliteStore {
   refuseUnknown(options, 'sqliteStore', ['path', 'database', 'requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
-  const rows = new FileRows(opened({ path, database }), options.runtime?.clock)
+  const rows = new FileRows({ path, database }, options.runtime?.clock)
   return Object.assign(rowStore(rows, options), { close: () => rows.close() })
 }
 
 /** The rows alone, for a quorum whose processes all share this one file. @throws AlonceError `CONFIG_INVALID`, also when the file can't be opened */
 export function sqliteRows(options: SqliteOptions): SqliteRows {
   refuseUnknown(options, 'sqliteRows', ['path', 'database'])
-  return new FileRows(opened(options))
+  return new FileRows(options)
 }
 
 export interface SqliteRows extends Rows {
@@ -84,6 +84,9 @@ const SETUP = `PRAGMA busy_timeout = ${BUSY_MS}; PRAGMA journal_mode = WAL; PRAG
 CREATE TABLE IF NOT EXISTS alonce (key TEXT PRIMARY KEY NOT NULL, version INTEGER NOT NULL, body TEXT NOT NULL, purge_at INTEGER);
 CREATE INDEX IF NOT EXISTS alonce_purge_at ON alonce (purge_at)`
 
+/** Fails with SQLITE_LOCKED while a statement is not read to its end; `BEGIN` would join its snapshot. Before 3.51 it is a passive checkpoint. */
+const NO_OPEN_STATEMENT = 'PRAGMA wal_checkpoint(NOOP)'
+
 const COLUMNS = 'version, body, purge_at AS purgeAtMs'
 
 interface Columns {
@@ -95,6 +98,7 @@ interface Columns {
 class FileRows implements SqliteRows {
   readonly name = 'sqlite'
   readonly #database: SqliteDatabase
+  readonly #isCallers: boolean
   readonly #clock: Clock
   #statements: Statements | undefined
   #isClosed = false
@@ -102,8 +106,9 @@ class FileRows implements SqliteRows {
   /** Since the last write. */
   #vainWaits = 0
 
-  constructor(database: SqliteDatabase, clock: Clock = systemClock) {
-    this.#database = database
+  constructor(options: SqliteOptions, clock: Clock = systemClock) {
+    this.#database = opened(options)
+    this.#isCallers = options.database !== undefined
     this.#clock = clock
   }
 
@@ -144,13 +149,8 @@ class FileRows implements SqliteRows {
    * and all that we have appended with it. Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
    */
   #rewriteLog(): void {
-    try {
-      if (!this.#isLogRewritten) this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
-      this.#isLogRewritten = true
-    } catch (error) {
-      // The caller is reading on this connection: a later write tries again.
-      if (codeOf(error) !== SQLITE_LOCKED) throw error
-    }
+    if (!this.#isLogRewritten) this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    this.#isLogRewritten = true
   }
 
   #look(get: SqliteStatement, key: string): Seen {
@@ -168,6 +168,7 @@ class FileRows implements SqliteRows {
     try {
       this.#statements ??= prepared(this.#database)
       if (!waits) this.#database.exec('PRAGMA busy_timeout = 0')
+      if (this.#isCallers) this.#database.exec(NO_OPEN_STATEMENT)
       if (begin !== 'BEGIN') this.#rewriteLog()
       this.#database.exec(begin)
       if (begin !== 'BEGIN') this.#vainWaits = 0
@@ -271,8 +272,11 @@ const CODES: { readonly [result: number]: ErrorCode } = {
 function failure(cause: unknown, maybeApplied: boolean): AlonceError {
   const { errcode = 0, code: name } = cause as { readonly errcode?: number; readonly code?: string }
   const message = messageOf(cause)
-  if (/in(side)? a transaction/.test(message))
-    return transactionOpen('database', 'which may take the record back. Give the store a "path", or a DatabaseSync of its own.')
+  if (/in(side)? a transaction/.test(message) || codeOf(cause) === SQLITE_LOCKED)
+    return transactionOpen(
+      'database',
+      'or a loop over iterate(), which may take the record back or hide it. Give the store a "path", or a DatabaseSync of its own.',
+    )
   const isOtherTable = /no such column|no column named/.test(message)
   const code = name === 'ERR_INVALID_STATE' ? 'STORE_NOT_FOUND' : isOtherTable ? 'STORE_SCHEMA' : CODES[errcode & 0xff]
   return code ? new AlonceError(code, `SQLite: ${message}.`, { cause }) : unanswered('sqlite', cause, maybeApplied)

@@ -167,16 +167,27 @@ test('what another process has left in the log is written anew before the first 
   for (const rows of [earlier, later, withoutLog]) rows.close()
 })
 
-test('the first write may come while the caller goes through rows of its own', async () => {
-  const database = new DatabaseSync(join(folder, 'iterated.db'))
-  const rows = sqliteRows({ database })
-  await rows.load('k')
-  database.exec('CREATE TABLE own (id); INSERT INTO own VALUES (1), (2)')
-  const own = database.prepare('SELECT id FROM own').iterate()
-  own.next()
-  expect(await rows.swap('k', undefined, { ...row(1), untilMs: EVER })).toMatchObject({ applied: true })
-  own.return?.()
-})
+// Its snapshot is the store's too: reads are old, and once another process has written, no result can be stored.
+test.each(['SELECT id FROM own', 'UPDATE own SET id = id + 10 RETURNING id'])(
+  'a statement that the caller goes through is an open transaction, and is left as it is: %s',
+  async (statement) => {
+    const database = new DatabaseSync(join(folder, `iterated-${statement[0]}.db`))
+    const rows = sqliteRows({ database })
+    await rows.load('k')
+    database.exec('CREATE TABLE own (id); INSERT INTO own VALUES (1), (2)')
+    const write = () => rows.swap('k', undefined, { ...row(1), untilMs: EVER })
+    const refused = { code: 'CONFIG_INVALID', message: expect.stringContaining('iterate()'), retryAfterMs: expect.any(Number) }
+    const met: object[] = []
+    for (const own of database.prepare(statement).iterate()) {
+      met.push(own)
+      await expect(rows.load('k')).rejects.toMatchObject(refused)
+      await expect(write()).rejects.toMatchObject(refused)
+    }
+    expect(met).toHaveLength(2)
+    expect(database.prepare('SELECT id FROM own').all()).toEqual(met)
+    expect(await write()).toMatchObject({ applied: true })
+  },
+)
 
 test('a wrong option is told at construction', () => {
   const optionOf = (options: object): string | undefined => {
