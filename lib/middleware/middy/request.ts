@@ -53,8 +53,8 @@ interface Registry {
   readonly taken: Taken[]
   trace: Trace | undefined
   handles: Handles | undefined
-  /** One that was made for this request alone. */
-  context?: object
+  /** A copy of another request's, which the context shows until this one has its own. */
+  borrowed?: Handles
 }
 
 /**
@@ -170,10 +170,14 @@ function hasMiddysCause(error: unknown): boolean {
 export function expose<Name extends keyof Handles>(request: MiddyRequest, name: Name, handle: Handles[Name]): void {
   const registry = registryOf(request)
   if (!registry.handles) {
-    registry.handles = {}
-    const own = Object.isExtensible(request.context) && (request.context === registry.context || !('alonce' in request.context))
-    if (own) Object.defineProperty(request.context, 'alonce', member(registry.handles))
-    else request.context = inheriting(request.context, registry.handles)
+    // The same object: a middleware may have kept a copy of the context.
+    const handles = registry.borrowed ?? {}
+    delete handles.lock
+    delete handles.operation
+    registry.handles = handles
+    const context: { readonly alonce?: Handles } = request.context
+    if (Object.isExtensible(context) && !('alonce' in context)) Object.defineProperty(context, 'alonce', member(handles))
+    else if (context.alonce !== handles) request.context = inheriting(context, handles)
   }
   registry.handles[name] = handle
 }
@@ -185,8 +189,9 @@ export function expose<Name extends keyof Handles>(request: MiddyRequest, name: 
 export function detachContext(request: MiddyRequest): void {
   const { alonce } = Object(request.context)
   if (!alonce) return
-  request.context = inheriting(request.context, alonce)
-  registryOf(request).context = request.context
+  const borrowed = { ...alonce }
+  registryOf(request).borrowed = borrowed
+  request.context = inheriting(request.context, borrowed)
 }
 
 const member = (value: Handles): PropertyDescriptor => ({ value, enumerable: true, writable: true, configurable: true })

@@ -27,6 +27,9 @@ async function whileHeld(s: MiddyStage, during: () => Promise<void>): Promise<vo
   await s.world.run(held)
 }
 
+const same = <T extends object>(context: T): T => context
+const copied = <T extends object>(context: T): T => ({ ...context })
+
 describe.each(hosts)('the order of middlewares on $name under middy $major', (host) => {
   test('I32 an earlier middleware that answers early, or throws, reaches neither lock nor operation', async () => {
     const s = await open(host)
@@ -241,22 +244,24 @@ describe.each(hosts)('the order of middlewares on $name under middy $major', (ho
   })
 
   test.each([
-    ['is used again', (context: object) => context],
-    ['is a copy of another request’s', (context: object) => ({ ...context })],
-  ])('I18 a context that %s, and that an earlier middleware has kept, shows the operation of this request', async (_, next) => {
+    ['is used again', 'kept', same, same],
+    ['is a copy of another request’s', 'kept', copied, same],
+    ['is a copy of another request’s', 'copied and kept', copied, copied],
+  ])('I18 a context that %s, and that an earlier middleware has %s, shows the operation of this request', async (...row) => {
+    const [, , next, replaced] = row
     const s = await open(host)
     let kept: { readonly alonce?: { readonly operation: { readonly key: string } } } = {}
     const handler = s
       .middy(aloncePlugin())
       .before((request) => {
+        request.context = replaced(request.context)
         kept = request.context as typeof kept
       })
       .use(idempotent(s.once))
       .handler(async (_, context) => [context.alonce.operation.key, kept.alonce?.operation.key, context.awsRequestId])
     const seen = async (id: string, context: object) => (await s.world.run(s.start(handler, payment(id), context))) as string[]
-    const context = { awsRequestId: 'r' }
-    const [first] = await seen('p1', context)
-    const [second, ...rest] = await seen('p2', next(context))
+    const [first] = await seen('p1', { awsRequestId: 'r' })
+    const [second, ...rest] = await seen('p2', next(kept))
     expect(second).not.toBe(first)
     expect(rest).toEqual([second, 'r'])
   })
