@@ -29,6 +29,8 @@ class TimedOut extends Error {
 
 /** No back-off is longer. The total time bounds the sum. */
 const MAX_PAUSE_MS = 800
+/** New credentials that take longer are taken for lost. */
+const CREDENTIALS_MS = 5000
 
 /** Sends requests, again where that can help, within the bounds of a call. */
 export class RetryingSender {
@@ -272,18 +274,24 @@ export const throughClient =
  * take a twentieth of each call.
  */
 function ownClient(config: DynamoDBClientConfig): Client {
-  // The SDK would never read its credentials file again, which somebody may keep fresh. For its retry mode it need not.
-  const files = { ignoreCache: true, retryMode: 'standard' }
-  const client = new DynamoDBClient({ ...files, ...config, maxAttempts: 1, cacheMiddleware: true }) as unknown as SdkClient
-  const { requestHandler } = client.config
+  /** When the first command came after the last HTTP request. Infinity: this client has made none yet. */
+  let waitingSinceMs: number | undefined = Number.POSITIVE_INFINITY
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
+    waitingSinceMs = undefined
     return log.note(() => requestHandler.handle(args.request, { abortSignal: log.abort.signal }))
   }
-  if (client.middlewareStack.remove(NO_RETRIES.name)) client.middlewareStack.add((next) => next, NO_RETRIES)
-  client.middlewareStack.add(noting, INNERMOST)
+  let client = sdkClient(config, noting)
+  const { requestHandler } = client.config
   const transport: Transport = (command, log) => {
+    const nowMs = log.call.at.monotonic
+    waitingSinceMs ??= nowMs
+    // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has all the time that it needs.
+    if (nowMs - waitingSinceMs > CREDENTIALS_MS) {
+      waitingSinceMs = Number.POSITIVE_INFINITY
+      client = sdkClient({ ...config, requestHandler: requestHandler as never }, noting)
+    }
     ;(command as SdkCommand).input[LOG] = log
     return client.send(command).catch(async (error) => {
       // The SDK tells their end by this machine's clock, which may be behind.
@@ -292,4 +300,13 @@ function ownClient(config: DynamoDBClientConfig): Client {
     })
   }
   return { transport, connections: new Connections(requestHandler) }
+}
+
+function sdkClient(config: DynamoDBClientConfig, innermost: Middleware): SdkClient {
+  // The SDK would never read its credentials file again, which somebody may keep fresh. For its retry mode it need not.
+  const files = { ignoreCache: true, retryMode: 'standard' }
+  const client = new DynamoDBClient({ ...files, ...config, maxAttempts: 1, cacheMiddleware: true }) as unknown as SdkClient
+  if (client.middlewareStack.remove(NO_RETRIES.name)) client.middlewareStack.add((next) => next, NO_RETRIES)
+  client.middlewareStack.add(innermost, INNERMOST)
+  return client
 }

@@ -7,12 +7,14 @@ import { describe, expect, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
 import { acquireLock, withIdempotency, withLock } from '../../../lib/index.ts'
 import { lockKey } from '../../../lib/records/key.ts'
+import { type Runtime, systemRuntime } from '../../../lib/runtime.ts'
 import { judge } from '../../../lib/stores/dynamodb/errors.ts'
 import { createTable, dynamodbStore } from '../../../lib/stores/dynamodb/store.ts'
 import { ofTransaction } from '../../../lib/stores/dynamodb/transact.ts'
 import type { Store } from '../../../lib/stores/store.ts'
 import { openDynamoDB } from '../../support/dynamodb-backend.ts'
 import { dynamodbMissing, localConfig, testTable } from '../../support/dynamodb-table.ts'
+import { PATIENCE_MS } from '../../support/patience.ts'
 import { World } from '../../support/world.ts'
 
 const key = lockKey('a')
@@ -115,6 +117,51 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(await store.read(key)).toBeUndefined()
     expect(issued).toBe(2)
+  })
+
+  /** A store that has worked, and whose first credentials have ended. `next` says when the later ones come. */
+  async function refreshing(next: (issued: number) => Promise<void> | undefined) {
+    let [issued, nowMs, patienceMs] = [0, 0, 0]
+    const firstEnd = new Date('2100-01-01')
+    const credentials = async () => {
+      if (++issued > 1) await next(issued)
+      return { accessKeyId: 'key2', secretAccessKey: 'secret', expiration: issued > 1 ? new Date('2100-01-01') : firstEnd }
+    }
+    const runtime: Runtime = {
+      ...systemRuntime,
+      clock: { monotonic: () => nowMs, wall: () => Date.now() },
+      timer: { after: (ms, work) => systemRuntime.timer.after(ms && patienceMs, work) },
+    }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, maxAttempts: 1, runtime })
+    const readAt = (seconds: number, ms = PATIENCE_MS) => {
+      ;[nowMs, patienceMs] = [seconds * 1000, ms]
+      return store.read(key)
+    }
+    await readAt(0)
+    firstEnd.setTime(0)
+    const failsAt = async (seconds: number, withIssued: number): Promise<void> => {
+      await expect(readAt(seconds, 20)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+      await expect.poll(() => issued).toBe(withIssued)
+    }
+    return { readAt, failsAt, issued: () => issued }
+  }
+
+  test('L3 a request for credentials that gets no answer does not stop the store for good', async () => {
+    const { readAt, failsAt, issued } = await refreshing((issued) => (issued === 2 ? new Promise(() => undefined) : undefined))
+    await failsAt(60, 2)
+    await failsAt(64, 2)
+    expect([await readAt(66), issued()]).toEqual([undefined, 3])
+  })
+
+  test('L3 credentials that are only slow are asked for once more, and then waited for', async () => {
+    const slow = Promise.withResolvers<void>()
+    const { readAt, failsAt, issued } = await refreshing(() => slow.promise)
+    await failsAt(60, 2)
+    await failsAt(66, 3)
+    await failsAt(120, 3)
+    slow.resolve()
+    expect([await readAt(121), issued()]).toEqual([undefined, 3])
   })
 
   test('no region: the option is named', async () => {
