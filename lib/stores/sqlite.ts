@@ -80,7 +80,7 @@ const BUSY_MS = 250
 const MAX_VAIN_WAITS = 12
 
 // With `synchronous = NORMAL` a power cut could take back the last commits: a lock would be granted twice.
-const SETUP = `PRAGMA busy_timeout = ${BUSY_MS}; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
+const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
 CREATE TABLE IF NOT EXISTS alonce (key TEXT PRIMARY KEY NOT NULL, version INTEGER NOT NULL, body TEXT NOT NULL, purge_at INTEGER);
 CREATE INDEX IF NOT EXISTS alonce_purge_at ON alonce (purge_at)`
 
@@ -166,8 +166,8 @@ class FileRows implements SqliteRows {
     let isCommitting = false
     const waits = this.#vainWaits < MAX_VAIN_WAITS
     try {
+      if (!waits || !this.#statements) this.#database.exec(`PRAGMA busy_timeout = ${waits ? BUSY_MS : 0}`)
       this.#statements ??= prepared(this.#database)
-      if (!waits) this.#database.exec('PRAGMA busy_timeout = 0')
       if (this.#isCallers) this.#database.exec(NO_OPEN_STATEMENT)
       if (begin !== 'BEGIN') this.#rewriteLog()
       this.#database.exec(begin)

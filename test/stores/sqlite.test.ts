@@ -80,6 +80,30 @@ test('a writer that does not go on stops this process for some waits only: in a 
   rows.close()
 })
 
+test('so does one that has locked the file before this process first uses it', async () => {
+  const path = join(folder, 'stuck-before.db')
+  const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
+  const waitMs = () => Number(database.prepare('PRAGMA busy_timeout').get()?.['timeout'])
+  const waits: number[] = []
+  const exec = (sql: string): void => {
+    try {
+      // One millisecond stands for the usual wait.
+      database.exec(sql.replace(/(busy_timeout = )[1-9]\d*/, '$11'))
+    } catch (error) {
+      waits.push(waitMs())
+      throw error
+    }
+  }
+  const rows = sqliteRows({ database: { exec, prepare: (sql) => database.prepare(sql) as never, close: () => database.close() } })
+  other.exec('BEGIN EXCLUSIVE')
+  for (let round = 0; round < 20; round++) await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  expect([waits[0], waits.at(-1)]).toEqual([1, 0])
+  other.close()
+  expect(await rows.swap('k', undefined, { ...row(1), untilMs: EVER })).toMatchObject({ applied: true })
+  expect(waitMs()).toBe(1)
+  rows.close()
+})
+
 describe('rows', () => {
   const rows = sqliteRows({ path: join(folder, 'rows.db') })
   afterAll(() => rows.close())
