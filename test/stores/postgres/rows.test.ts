@@ -363,6 +363,17 @@ else
       await server.stop()
     })
 
+    // As PostgreSQL 15 says it when the commit's fdatasync fails. It replays that commit when it starts again.
+    test.each([
+      ['ERROR', false],
+      ['PANIC', true],
+    ])('a full disk that is told as %s: the write may have been applied: %s', async (severity, maybeApplied) => {
+      const full = Object.assign(new Error('No space left on device'), { code: '53100', severity })
+      const rows = postgresRows({ client: { query: () => Promise.reject(full) } })
+      const swap = rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })
+      await expect(swap).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied })
+    })
+
     test('what is missing or denied is said, with what to do', async () => {
       const rows = postgresRows({ client: pool, table: 'nowhere' })
       await expect(rows.load('k')).rejects.toMatchObject({
