@@ -210,7 +210,8 @@ export async function pack(plain: Uint8Array): Promise<Packed> {
 
 /** @throws Error of zlib when the bytes are damaged or unfold to more than `MAX_PLAIN_BYTES` */
 export async function unpack({ gzipped, bytes }: Packed): Promise<Uint8Array> {
-  return gzipped ? expand(bytes) : new Uint8Array(bytes)
+  // A copy: a codec that takes their `buffer` would find others' results in Node's pool.
+  return new Uint8Array(gzipped ? await expand(bytes) : bytes)
 }
 
 /** Loaded with the first result that needs it: most never do, and it costs every cold start milliseconds. */

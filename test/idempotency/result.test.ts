@@ -34,6 +34,16 @@ test('what gzip can’t make smaller stays as it is', async () => {
   expect(await pack(bytes)).toEqual({ gzipped: false, bytes })
 })
 
+test.each([100, 3000, 300_000])(
+  'a codec gets %i bytes in a buffer of their own: Node’s pool has the results of others',
+  async (size) => {
+    const plain = new Uint8Array(size).fill(7)
+    const { buffer } = await unpack(await pack(plain))
+    expect(buffer.byteLength).toBe(size)
+    expect(Buffer.from(buffer).equals(plain)).toBe(true)
+  },
+)
+
 test('a result above 256 KiB is compressed beside the event loop, and comes back', async () => {
   const value = Array.from({ length: 40_000 }, (_, index) => `line ${index}`)
   expect(await again(value)).toEqual(value)
