@@ -132,7 +132,7 @@ function replicaFindings({ replica, commits, followers, connected, standbys, see
       ? 'replicas, and without pg_read_all_stats this role does not see which are asynchronous'
       : 'replicas that a commit need not wait for'
   const remedy =
-    'Make the one that takes over synchronous (synchronous_standby_names, synchronous_commit = on), or check fences where it matters.'
+    'Make the one that takes over synchronous (synchronous_standby_names, synchronous_commit = on). Such a failover can grant a fence twice.'
   return [{ check, severity: 'warning', found: `there are ${which}: a failover to one forgets the last commits`, remedy }]
 }
 

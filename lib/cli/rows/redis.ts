@@ -102,6 +102,6 @@ function replicas(info: Info): Finding {
     check,
     severity: 'warning',
     found: `${count}: they are asynchronous, so a failover can forget a lock that was just granted`,
-    remedy: 'Check fences where it matters, or use a quorum of databases.',
+    remedy: 'Use a quorum of databases, or let the effect bear a repetition. Such a failover can grant a fence twice.',
   }
 }
