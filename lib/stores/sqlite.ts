@@ -84,9 +84,6 @@ const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
 CREATE TABLE IF NOT EXISTS alonce (key TEXT PRIMARY KEY NOT NULL, version INTEGER NOT NULL, body TEXT NOT NULL, purge_at INTEGER);
 CREATE INDEX IF NOT EXISTS alonce_purge_at ON alonce (purge_at)`
 
-/** Fails with SQLITE_LOCKED while a statement is not read to its end; `BEGIN` would join its snapshot. Before 3.51 it is a passive checkpoint. */
-const NO_OPEN_STATEMENT = 'PRAGMA wal_checkpoint(NOOP)'
-
 const COLUMNS = 'version, body, purge_at AS purgeAtMs'
 
 interface Columns {
@@ -117,12 +114,13 @@ class FileRows implements SqliteRows {
   }
 
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
-    return this.#transaction('BEGIN IMMEDIATE', ({ get, put }) => {
+    const write = ({ get, put }: Statements): Swapped => {
       const seen = this.#look(get, key)
       if (seen.row?.version !== version || seen.now.latest > next.untilMs) return { ...seen, applied: false }
       put.run(key, next.version, next.body, next.purgeAtMs ?? null)
       return { row: next, now: seen.now, applied: true }
-    }).catch(ifLocked(key))
+    }
+    return this.#transaction('BEGIN IMMEDIATE', write, version !== undefined).catch(ifLocked(key))
   }
 
   purge(most: number): Promise<number> {
@@ -153,6 +151,16 @@ class FileRows implements SqliteRows {
     this.#isLogRewritten = true
   }
 
+  /** `BEGIN` would join the snapshot of a statement that the caller has not read to its end. */
+  #refuseOpenStatement(): void {
+    try {
+      this.#database.exec('PRAGMA wal_checkpoint(NOOP)')
+    } catch (error) {
+      // Before SQLite 3.51 it is a real checkpoint, of attached files too, whose other errors are not ours.
+      if (codeOf(error) === SQLITE_LOCKED) throw error
+    }
+  }
+
   #look(get: SqliteStatement, key: string): Seen {
     const found = get.get(key) as Columns | undefined
     return { row: found && rowOf(found), now: exactly(this.#clock.wall()) }
@@ -162,13 +170,14 @@ class FileRows implements SqliteRows {
    * Always in a transaction of our own: in one that the caller has left open on this connection a read could be old, and a write could be
    * rolled back. SQLite refuses to begin a second one.
    */
-  async #transaction<A>(begin: string, work: (statements: Statements) => A): Promise<A> {
+  async #transaction<A>(begin: string, work: (statements: Statements) => A, isUpdate = false): Promise<A> {
     let isCommitting = false
     const waits = this.#vainWaits < MAX_VAIN_WAITS
     try {
       if (!waits || !this.#statements) this.#database.exec(`PRAGMA busy_timeout = ${waits ? BUSY_MS : 0}`)
       this.#statements ??= prepared(this.#database)
-      if (this.#isCallers) this.#database.exec(NO_OPEN_STATEMENT)
+      // What has begun may try: SQLite refuses to write on a snapshot that is old.
+      if (this.#isCallers && !isUpdate) this.#refuseOpenStatement()
       if (begin !== 'BEGIN') this.#rewriteLog()
       this.#database.exec(begin)
       if (begin !== 'BEGIN') this.#vainWaits = 0

@@ -213,6 +213,20 @@ test.each(['SELECT id FROM own', 'UPDATE own SET id = id + 10 RETURNING id'])(
   },
 )
 
+test('what has begun is stored beside an iterator that the caller has left unfinished', async () => {
+  const path = join(folder, 'unfinished.db')
+  const database = new DatabaseSync(path)
+  const [rows, other] = [sqliteRows({ database }), sqliteRows({ path })]
+  await rows.swap('k', undefined, { ...row(1), untilMs: EVER })
+  database.exec('CREATE TABLE own (id); INSERT INTO own VALUES (1), (2)')
+  const own = database.prepare('SELECT id FROM own').iterate()
+  own.next()
+  expect(await rows.swap('k', 1, { ...row(2), untilMs: EVER })).toMatchObject({ applied: true })
+  expect((await other.load('k')).row).toEqual(row(2))
+  own.return?.()
+  for (const one of [rows, other]) one.close()
+})
+
 test('a wrong option is told at construction', () => {
   const optionOf = (options: object): string | undefined => {
     try {
