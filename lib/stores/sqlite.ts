@@ -147,7 +147,14 @@ class FileRows implements SqliteRows {
    * and all that we have appended with it. Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
    */
   #rewriteLog(): void {
-    if (!this.#isLogRewritten) this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    if (this.#isLogRewritten) return
+    try {
+      this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    } catch (error) {
+      // So says a read-only connection too, which is no outage. A write of nothing tells which it is.
+      if (codeOf(error) === SQLITE_IOERR) this.#database.exec('DELETE FROM alonce WHERE 0')
+      throw error
+    }
     this.#isLogRewritten = true
   }
 
@@ -293,6 +300,7 @@ function failure(cause: unknown, maybeApplied: boolean): AlonceError {
 
 const SQLITE_BUSY = 5
 const SQLITE_LOCKED = 6
+const SQLITE_IOERR = 10
 const codeOf = (cause: unknown): number => ((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff
 const isBusy = (cause: unknown): boolean => codeOf(cause) === SQLITE_BUSY
 
