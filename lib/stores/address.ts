@@ -156,6 +156,7 @@ function partsOf(text: string, own: readonly string[], others: readonly string[]
 /** `postgres://db.example.com:5432/shop`: without user and password. */
 function serverName(url: string): string {
   const [, scheme, server = '', database = ''] = /^([a-z]+):\/\/(?:[^/]*@)?([^/?]*)(\/[^?]*)?/i.exec(url) ?? []
+  if (server === '' && url.includes('@/')) throw invalid('has no server after its "@". Beside "?host=", write "@localhost/".')
   // A client would put the whole URL into its error. Several hosts are no URL, but some clients take them.
   if (scheme === undefined || !URL.canParse(url.replace(/,[^/?]*/, ''))) throw invalid(`is no URL of a server, or ${UNESCAPED}`)
   return `${scheme}://${server}${database}`

@@ -56,6 +56,7 @@ describe('refuses', () => {
     ['sqlite://alonce.db', 'must name a file'],
     ['sqlite:./alonce.db?mode=ro', 'unknown parameter "mode". It takes none.'],
     ['postgres://db/shop?tabel=locks', 'unknown parameter "tabel". It takes table'],
+    ['postgres://ann:pw@/shop?host=/cloudsql/p:r:i', 'write "@localhost/"'],
     ['redis://cache?table=locks', 'unknown parameter "table". It takes prefix.'],
     ['dynamodb://', 'must name the table'],
     ['dynamodb:alonce?regoin=x', 'unknown parameter "regoin"'],
