@@ -238,6 +238,19 @@ test('what has begun is stored beside an iterator that the caller has left unfin
   for (const one of [rows, other]) one.close()
 })
 
+test('what has begun waits for a statement of the caller’s that writes, and does not roll it back', async () => {
+  const database = new DatabaseSync(join(folder, 'returning.db'))
+  const rows = sqliteRows({ database })
+  await rows.swap('k', undefined, { ...row(1), untilMs: EVER })
+  database.exec('CREATE TABLE own (paid); INSERT INTO own VALUES (0), (0)')
+  const write = () => rows.swap('k', 1, { ...row(2), untilMs: EVER })
+  for (const _ of database.prepare('UPDATE own SET paid = 1 RETURNING paid').iterate())
+    await expect(write()).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key: 'k', maybeApplied: false })
+  expect(database.prepare('SELECT paid FROM own').all()).toEqual([{ paid: 1 }, { paid: 1 }])
+  expect(await write()).toMatchObject({ applied: true })
+  rows.close()
+})
+
 test('a wrong option is told at construction', () => {
   const optionOf = (options: object): string | undefined => {
     try {
