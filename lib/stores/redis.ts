@@ -170,7 +170,8 @@ class HashRows implements Rows {
 function connection(client: Ioredis | NodeRedis): Connection {
   // A pool of `redis` has no `options`.
   const keyPrefix = String(Object(client?.options).keyPrefix ?? Object(client)._keyPrefix ?? '')
-  if (client && 'call' in client && typeof client.call === 'function') {
+  const isObject = Object(client) === client
+  if (isObject && 'call' in client && typeof client.call === 'function') {
     return {
       keyPrefix,
       // In small letters, or ioredis 5 does not find the key, and leaves its prefix out.
@@ -179,7 +180,7 @@ function connection(client: Ioredis | NodeRedis): Connection {
       sockets: () => (client.nodes?.() ?? [client]).map(({ stream }) => stream),
     }
   }
-  if (client && 'sendCommand' in client && typeof client.sendCommand === 'function')
+  if (isObject && 'sendCommand' in client && typeof client.sendCommand === 'function')
     return {
       keyPrefix,
       evaluate: (script, key, args) => client.sendCommand(['EVAL', script, '1', keyPrefix + key, ...args]),

@@ -1,4 +1,3 @@
-import { callable } from '../../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
 import { refusedRow, transactionOpen, unanswered } from '../rows/rows.ts'
 
@@ -171,11 +170,11 @@ export const notInTransaction = (): AlonceError =>
   )
 
 function askAny(client: PostgresClient, option: string): Ask {
-  if (client && 'unsafe' in client) {
-    callable(option, client.unsafe)
-    return async (text, values) => (await client.unsafe(text, values)) as readonly Answer[]
-  }
-  if (typeof client?.query === 'function') return async (text, values) => rowsIn(await client.query(text, values))
+  const either: Partial<QueryClient & UnsafeClient> = Object(client)
+  // First: Neon's client has an `unsafe` too, which sends nothing.
+  if (typeof either.query === 'function') return async (text, values) => rowsIn(await (client as QueryClient).query(text, values))
+  if (typeof either.unsafe === 'function')
+    return async (text, values) => (await (client as UnsafeClient).unsafe(text, values)) as readonly Answer[]
   const known =
     option === 'within'
       ? 'a transaction of "pg", "postgres" or PGlite'

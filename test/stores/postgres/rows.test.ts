@@ -461,3 +461,12 @@ test('rows refuse an option that they do not know: they would take the default t
   const client = { query: async () => [] }
   expect(() => postgresRows({ client, schema: 'shop' } as never)).toThrow('"schema" is not an option')
 })
+
+test('a URL in place of a client is refused without its password', () => {
+  expect(() => postgresRows({ client: 'postgres://ann:secret@db/shop' as never })).toThrow(/^Option "client"(?!.*secret)/)
+})
+
+test('a client with both query and unsafe, as Neon’s, is asked by query', async () => {
+  const client = { query: () => Promise.reject(Object.assign(new Error('no table'), { code: '42P01' })), unsafe: () => ({}) }
+  await expect(postgresRows({ client }).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
+})
