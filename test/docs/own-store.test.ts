@@ -56,6 +56,15 @@ else {
     await own.end()
     expect(await new MysqlRows(pool).load('committed')).toMatchObject({ row: { version: 1 } })
   })
+  test.each([
+    ['table', { pathname: '/sys' }, 'STORE_NOT_FOUND'],
+    ['database', { pathname: '/missing' }, 'STORE_NOT_FOUND'],
+    ['login', { username: 'nobody', password: 'wrong' }, 'STORE_DENIED'],
+  ])('I33 the store for MySQL does not take a missing %s for an outage', async (_what, wrong, code) => {
+    const own = storePool(Object.assign(new URL(server.url), wrong).href)
+    onTestFinished(() => own.end())
+    await expect(new MysqlRows(own).load('k')).rejects.toMatchObject({ code })
+  })
   const backend = rowsBackend('mysql', async () => ({
     rows: new MysqlRows(pool),
     delete: async (key) => void (await pool.query('DELETE FROM alonce WHERE id = ?', [key])),
