@@ -293,9 +293,11 @@ function ownClient(config: DynamoDBClientConfig): Client {
       client = sdkClient({ ...config, requestHandler: requestHandler as never }, noting)
     }
     ;(command as SdkCommand).input[LOG] = log
-    return client.send(command).catch(async (error) => {
+    const asked = client
+    return asked.send(command).catch(async (error) => {
+      if (asked === client) waitingSinceMs = undefined
       // The SDK tells their end by this machine's clock, which may be behind.
-      if (/^ExpiredToken/.test(error?.name)) await client.config.credentials({ forceRefresh: true }).catch(() => undefined)
+      if (/^ExpiredToken/.test(error?.name)) await asked.config.credentials({ forceRefresh: true }).catch(() => undefined)
       throw error
     })
   }

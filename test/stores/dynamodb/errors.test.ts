@@ -154,6 +154,14 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect([await readAt(66), issued()]).toEqual([undefined, 3])
   })
 
+  test('L3 nor does one that follows refusals', async () => {
+    const refusal = () => Promise.reject(Object.assign(new Error('STS is away'), { name: 'TimeoutError' }))
+    const { readAt, failsAt, issued } = await refreshing((n) => (n <= 3 ? refusal() : n === 4 ? new Promise(() => 0) : undefined))
+    for (const seconds of [60, 66]) await expect(readAt(seconds)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    await failsAt(67, 4)
+    expect([await readAt(73), issued()]).toEqual([undefined, 5])
+  })
+
   test('L3 credentials that are only slow are asked for once more, and then waited for', async () => {
     const slow = Promise.withResolvers<void>()
     const { readAt, failsAt, issued } = await refreshing(() => slow.promise)
