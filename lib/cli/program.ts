@@ -50,7 +50,8 @@ function refuseBareCommand(program: Command, args: readonly string[], hasDashes:
 function programOf({ out, err, versions }: CliHost, json: boolean, action: ActionOf): Command {
   const program = new Command('alonce')
     .description('Show locks and operations, decide about stuck ones, run commands under a lock, and run a server.')
-    .version(versions.alonce)
+    // Without -V: a key that begins so would print the version, and end with status 0.
+    .version(versions.alonce, '--version')
     .option('--store <url>', 'postgres://…, redis://…, sqlite:./file, raft://host, dynamodb://table (default: $ALONCE_URL)')
     .option('--table <name>', 'instead: name or ARN of a DynamoDB table (default: $ALONCE_TABLE)')
     .option('--namespace <name>', 'the application’s namespace in the table (default: "default")')

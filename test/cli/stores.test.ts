@@ -162,6 +162,10 @@ test('alonce run needs no store: it takes a file of this machine, and says so', 
   expect((await type({}, 'get', 'nightly', '--store', `sqlite:${file}`)).out).toContain('free')
 })
 
+test('a key that begins with -V does not print the version and end with status 0', async () => {
+  expect(await type({}, 'retry', 'charge', '-Vx', '--reason', 'x', '--yes')).toMatchObject({ status: 2, out: '' })
+})
+
 test.each([[['true', '-h']], [['true', '--version']], [['true', '--label', 'x']], [['true', '--json', '--', 'x']]])(
   'alonce run refuses a command without "--", whose options it would take for its own: %j',
   async (command) => {
