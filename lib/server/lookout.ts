@@ -1,5 +1,5 @@
 import type { RaftNode } from '../raft/node/node.ts'
-import { diskFull, noLeader, otherMembers, paused } from './mistakes.ts'
+import { claimed, diskFull, noLeader, otherMembers, paused } from './mistakes.ts'
 import type { ServerEvent } from './options.ts'
 import { freeBytesIn, membersOf, otherLeader, type Surroundings } from './status.ts'
 
@@ -15,6 +15,7 @@ export class Lookout {
   #leader: string | undefined
   #looksWithoutLeader = 0
   #complaint: string | undefined
+  #isClaimed = false
   #fullLooks = 0
   #writesGoTo: string | undefined
 
@@ -28,6 +29,9 @@ export class Lookout {
     if (pausedMs > 0) this.#report({ event: 'paused', message: paused(pausedMs, otherLeader(this.#node)) })
     if (this.#node.group.members.length > 1) this.#lookAtLeader()
     if (++this.#looks === SETTLED_LOOKS) this.#lookAtMembers()
+    const { claimant } = this.#surroundings.transport
+    if (claimant && !this.#isClaimed) this.#report({ event: 'members', message: claimed(claimant) })
+    this.#isClaimed = claimant !== undefined
     void this.#lookAtDisk()
   }
 
@@ -43,11 +47,10 @@ export class Lookout {
   }
 
   #lookAtMembers(): void {
-    const given = this.#surroundings.transport.members.toSorted().join(', ')
-    const recorded = this.#node.group.members
-      .map(({ address }) => address)
-      .sort()
-      .join(', ')
+    // The node's own record is of long ago while it replays its log.
+    const { members, group = this.#node.group } = this.#surroundings.transport
+    const given = members.toSorted().join(', ')
+    const recorded = [...new Set(group.members.map(({ address }) => address))].sort().join(', ')
     if (given !== '' && given !== recorded) this.#report({ event: 'members', message: otherMembers(given, recorded) })
   }
 

@@ -4,7 +4,7 @@ import type { RaftNode } from '../raft/node/node.ts'
 import { systemClock } from '../runtime.ts'
 import { PROTOCOL } from '../stores/raft/protocol.ts'
 import type { Certificates } from './certificates.ts'
-import { diskFull, diskHangs, type Lack, type MemberStatus, noLeader, recovering, silent } from './mistakes.ts'
+import { claimed, diskFull, diskHangs, type Lack, type MemberStatus, noLeader, recovering, silent } from './mistakes.ts'
 import type { Outgoing } from './peers/outgoing.ts'
 import type { Transport } from './peers/transport.ts'
 import type { Member } from './service.ts'
@@ -55,7 +55,8 @@ export async function statusOf({ node, machine }: Member, surroundings: Surround
     if (node.stalledMs > HANGS_MS) return { status: 'disk-hangs', problem: diskHangs(data, node.stalledMs, otherLeader(node)) }
     if (timeMs === undefined) return { status: 'no-leader', problem: noLeader(members) }
     if (timeMs < machine.grantsFromMs) return { status: 'recovering', problem: recovering(machine.grantsFromMs - timeMs) }
-    return { status: 'ready', problem: silent(members) || undefined }
+    const { claimant } = transport
+    return { status: 'ready', problem: claimant ? claimed(claimant) : silent(members) || undefined }
   }
   const { role, term, applied, lastIndex } = node.status()
   return {

@@ -83,6 +83,8 @@ describe('each mistake has its sentence', () => {
     for (const { running } of [a, b]) await running.prints(/serves/)
     const both = patientStore(`${a.address},${b.address}`)
     await expect.poll(() => both.read(lockKey('a'), { timeoutMs: 300 }).catch(String)).toContain('runs alone')
+    const status = await alonce(['status', '--store', `raft://${a.address},${b.address}`])
+    expect(status).toMatchObject({ status: 1, out: expect.stringContaining('runs alone') })
     await killed(b.running)
     const moved = await member({ ...b, flags: ['--join', a.address] })
     expect((await moved.running.ended()).err).toMatch(
@@ -94,6 +96,23 @@ describe('each mistake has its sentence', () => {
     expect((await (await member({ name: 'b', data })).running.ended()).err).toContain(
       `belongs to member b, and ${b.address} is running with it`,
     )
+  })
+
+  test('R1 the first server comes back empty, with its first line: it takes no newcomer, and commands ask the others', async () => {
+    const first = await member({ name: 'a' })
+    const flags = ['--join', first.address]
+    const [b, c] = [await member({ name: 'b', flags }), await member({ name: 'c', flags })]
+    for (const each of [b, c]) await expect.poll(() => votersAt(each).catch(String)).toBe('a b c')
+    await pay(patientStore(first.address), 'first')
+    await killed(first.running)
+    const a = await member({ ...first, data: newFolder() })
+    await a.running.prints(/takes this server for one of its members.*--join/)
+    await (await member({ name: 'd', flags })).running.prints(/Waiting for the leader/)
+    const url = `raft://${a.address},${b.address},${c.address}`
+    expect(await alonce(['status', '--store', url])).toMatchObject({ status: 1, out: expect.stringContaining('not answered') })
+    expect(await alonce(['status', '--store', `raft://${a.address}`])).toMatchObject({ status: 1 })
+    await expect.poll(async () => (await alonce(['backup', join(newFolder(), 'b'), '--store', url])).out).toContain('1 record')
+    expect(await votersAt(a)).toBe('a')
   })
 
   test('R4 R19 an emptied disk: the printed command replaces it; a removed member is told, and stops', async () => {

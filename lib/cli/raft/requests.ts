@@ -4,6 +4,7 @@ import { json } from 'node:stream/consumers'
 import { AlonceError } from '../../errors.ts'
 import type { ServerStatus } from '../../server/status.ts'
 import { type Endpoint, endpointAt, get, refusalOf } from '../../stores/raft/endpoint.ts'
+import { runsAlone } from '../../stores/raft/known-cluster.ts'
 import { UsageError } from '../host.ts'
 import { whyUnanswered } from '../unanswered.ts'
 
@@ -48,18 +49,21 @@ async function statusAt(endpoint: Endpoint, signal: AbortSignal): Promise<Found>
   return { endpoint, status }
 }
 
-/** The leader, if it is among them: it knows most. Otherwise the first that answers. */
+/** The leader, if it is among them: it knows most. Otherwise the first that answers. Last comes one that clients would refuse. */
 export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
   const enough = new AbortController()
+  const fits = ({ status }: Found): boolean => endpoints.length === 1 || status.members.length > 1
   const ask = async (endpoint: Endpoint): Promise<Found> => {
     const found = await statusAt(endpoint, enough.signal)
-    if (leads(found)) enough.abort()
+    if (fits(found) && leads(found)) enough.abort()
     return found
   }
   const asked = await Promise.allSettled(endpoints.map(ask))
   const answers = asked.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []))
-  const best = answers.find(leads) ?? answers[0]
+  const best = answers.filter(fits).find(leads) ?? answers.find(fits)
   if (best) return best
+  const [lone] = answers
+  if (lone) return { ...lone, status: { ...lone.status, problem: lone.status.problem ?? runsAlone(lone.endpoint.name) } }
   // What a server has said tells more than a connection that has failed.
   const errors = asked.map((answer) => (answer as PromiseRejectedResult).reason as Error)
   throw errors.find(({ cause }) => !cause) ?? errors[0]

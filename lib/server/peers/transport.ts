@@ -2,13 +2,18 @@ import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import type { MemberId } from '../../raft/core/entry.ts'
 import type { Hello, Listener, Peers } from '../../raft/group/peers.ts'
+import type { GroupRecord } from '../../raft/group/record.ts'
 import type { Network, PeerMessage } from '../../raft/node/ports.ts'
+import { systemClock } from '../../runtime.ts'
 import { type Endpoint, get } from '../../stores/raft/endpoint.ts'
 import { Problem } from '../http/problem.ts'
 import type { ServerSettings } from '../options.ts'
 import { askHello, headersOf, PEER_PATH, PEER_PROTOCOL, peerHelloIn, TO_HEADER } from './hello.ts'
 import { readMessages } from './incoming.ts'
 import { Outgoing } from './outgoing.ts'
+
+/** The others call several times a second. */
+const CLAIM_MS = 10_000
 
 /** The members' network. Each keeps a connection to each other one, also as a follower: an election then waits for no handshake. */
 export class Transport implements Peers, Network {
@@ -19,11 +24,27 @@ export class Transport implements Peers, Network {
   onEnded: ((id: MemberId) => void) | undefined
   readonly outgoing: Map<MemberId, Outgoing> = new Map()
   #listener: Listener | undefined
+  #claim: { readonly by: Hello; readonly atMs: number } | undefined
 
   constructor({ members, join }: ServerSettings, endpointAt: (address: string) => Endpoint) {
     this.members = members
     this.join = join
     this.endpointAt = endpointAt
+  }
+
+  /** The newest record that this member has heard of. */
+  get group(): GroupRecord | undefined {
+    return this.#listener?.hello().group
+  }
+
+  /**
+   * A member of another cluster that takes this lone server for one of its own: most likely its folder was lost, and it has founded a
+   * cluster by mistake. Clients refuse it for as long as it is alone.
+   */
+  get claimant(): Hello | undefined {
+    if (!this.#claim || systemClock.monotonic() - this.#claim.atMs > CLAIM_MS) return undefined
+    const { group } = this
+    return group?.members.length === 1 && group.restoredFrom !== this.#claim.by.group?.clusterId ? this.#claim.by : undefined
   }
 
   listen(listener: Listener): void {
@@ -66,12 +87,15 @@ export class Transport implements Peers, Network {
   answer(request: IncomingMessage): Hello {
     if (!this.#listener) throw new Problem('unavailable')
     const asker = peerHelloIn(request)
-    return asker ? this.#listener.answer(asker) : this.#listener.hello()
+    // A newcomer would be added.
+    return asker && !this.claimant ? this.#listener.answer(asker) : this.#listener.hello()
   }
 
   /** Another member's connection. @throws Problem unless it is of this cluster, and meant for this disk */
   accept(request: IncomingMessage, socket: Duplex): void {
     const [own, sender] = [this.answer(request), peerHelloIn(request)]
+    if (sender?.group && own.group && sender.group.clusterId !== own.group.clusterId)
+      this.#claim = { by: sender, atMs: systemClock.monotonic() }
     if (!sender?.group || sender.group.clusterId !== own.group?.clusterId || request.headers[TO_HEADER] !== own.diskId)
       throw new Problem('stale')
     // It is back, so the way to it is open too.

@@ -52,9 +52,12 @@ export class KnownCluster {
         `${address} belongs to cluster ${clusterId}, not to ${this.#known.clusterId}. If that is right, restart this process.`,
       )
     if (members.length > 1) return undefined
-    return new Stranger(`${address} runs alone. Name only one server, or start them as one cluster with --members.`)
+    return new Stranger(runsAlone(address))
   }
 }
+
+export const runsAlone = (address: string): string =>
+  `${address} runs alone. Name only one server, or start them as one cluster with --members.`
 
 function warn(address: string, before: ServerHello, { clusterId, restoredAtMs }: ServerHello): void {
   const why =

@@ -1,0 +1,15 @@
+import { expect, test } from 'vitest'
+import { Lookout } from '../../lib/server/lookout.ts'
+
+const groupOf = (...addresses: string[]) => ({ members: addresses.map((address) => ({ address })) })
+
+test.each([
+  [['a:1', 'b:1'], []],
+  [['a:1', 'c:1'], [expect.stringContaining('its cluster has a:1, b:1.')]],
+])('a member that replays its log compares --members %j with the newest list that it has heard of', (members, expected) => {
+  const said: string[] = []
+  const surroundings = { transport: { members, group: groupOf('a:1', 'b:1') } }
+  const lookout = new Lookout({ group: groupOf('a:1') } as never, surroundings as never, ({ message }) => said.push(message))
+  for (let looks = 0; looks < 20; looks++) lookout.look(0)
+  expect(said).toEqual(expected)
+})
