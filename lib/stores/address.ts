@@ -107,7 +107,8 @@ export function addressOf(url: string | undefined): Address {
   if (url === undefined || url === '')
     throw invalid(`is ${url === '' ? 'empty' : 'undefined'}: the environment variable ALONCE_URL, or your own, is not set.`)
   const scheme = typeof url === 'string' ? /^\s*([a-z]+):/i.exec(url)?.[1]?.toLowerCase() : undefined
-  if (scheme !== undefined && Object.hasOwn(SCHEMES, scheme)) return SCHEMES[scheme]?.(url.trim()) as Address
+  if (scheme !== undefined && Object.hasOwn(SCHEMES, scheme))
+    return SCHEMES[scheme]?.(scheme + url.trim().slice(scheme.length)) as Address
   throw invalid(`must begin with ${KNOWN}${scheme === undefined ? '' : `, not with "${scheme}:"`}.`)
 }
 

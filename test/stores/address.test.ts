@@ -3,6 +3,8 @@ import { addressOf } from '../../lib/stores/address.ts'
 
 test.each([
   ['memory:', { kind: 'memory' }],
+  // In capitals, ioredis would connect without TLS.
+  ['REDISS://Cache', { kind: 'redis', url: 'rediss://Cache' }],
   ['sqlite:./alonce.db', { kind: 'sqlite', path: './alonce.db' }],
   ['sqlite:/var/lib/my%20app/alonce.db', { kind: 'sqlite', path: '/var/lib/my app/alonce.db' }],
   ['sqlite:///var/lib/alonce.db', { kind: 'sqlite', path: '/var/lib/alonce.db' }],

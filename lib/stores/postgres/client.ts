@@ -227,10 +227,12 @@ function stateOf(code: unknown, message: string): string {
 export function failure(thrown: unknown, key?: string): AlonceError {
   if (isAlonceError(thrown)) return thrown
   const cause = ofDriver(thrown)
-  const { code: given, message, severity } = cause as { readonly [field: string]: unknown }
+  const { code: given, message, severity, file } = cause as { readonly [field: string]: unknown }
   const code = isReadOnly(cause) ? READ_ONLY : stateOf(given, String(message))
   const lasting = LASTING.find(([states]) => states.test(code))
   if (lasting) return new AlonceError(lasting[1], `PostgreSQL refused the request: ${message}. ${lasting[2]}`, { cause })
-  const error = unanswered('PostgreSQL', cause, severity === 'PANIC' || !(UNDONE.test(code) || UNSENT.test(code)))
+  // `pg` has the severity in the server's language only. What fails in the log's own code is a panic.
+  const isPanic = severity === 'PANIC' || file === 'xlog.c'
+  const error = unanswered('PostgreSQL', cause, isPanic || !(UNDONE.test(code) || UNSENT.test(code)))
   return key !== undefined && OF_THE_ROW.test(code) ? refusedRow(key, error) : error
 }

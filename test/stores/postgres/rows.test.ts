@@ -365,10 +365,11 @@ else
 
     // As PostgreSQL 15 says it when the commit's fdatasync fails. It replays that commit when it starts again.
     test.each([
-      ['ERROR', false],
-      ['PANIC', true],
-    ])('a full disk that is told as %s: the write may have been applied: %s', async (severity, maybeApplied) => {
-      const full = Object.assign(new Error('No space left on device'), { code: '53100', severity })
+      ['ERROR', 'md.c', false],
+      ['PANIC', 'slru.c', true],
+      ['PANIK', 'xlog.c', true],
+    ])('a full disk that is told as %s by %s: the write may have been applied: %s', async (severity, file, maybeApplied) => {
+      const full = Object.assign(new Error('No space left on device'), { code: '53100', severity, file })
       const rows = postgresRows({ client: { query: () => Promise.reject(full) } })
       const swap = rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })
       await expect(swap).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied })
