@@ -33,7 +33,7 @@ export class Desk {
   }
 
   readonly #ask: Ask = (kind, body, done) => {
-    if (this.#isClosed) return done(bare('not-leader'))
+    if (this.#isClosed || this.#surroundings.transport.claimant) return done(bare('not-leader'))
     if (kind !== 'execute') return serve(this.member, { kind, body }, done)
     const sinceMs = systemClock.monotonic()
     this.#commandsUnderWay++

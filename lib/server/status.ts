@@ -51,12 +51,13 @@ export async function statusOf({ node, machine }: Member, surroundings: Surround
   const freeBytes = await freeBytesIn(data)
   const members = membersOf(node, transport)
   const state = (): Pick<ServerStatus, 'status' | 'problem'> => {
+    const { claimant } = transport
+    if (claimant) return { status: 'no-leader', problem: claimed(claimant) }
     if (lack) return { status: 'disk-full', problem: diskFull({ data, freeBytes, ...lack }, otherLeader(node)) }
     if (node.stalledMs > HANGS_MS) return { status: 'disk-hangs', problem: diskHangs(data, node.stalledMs, otherLeader(node)) }
     if (timeMs === undefined) return { status: 'no-leader', problem: noLeader(members) }
     if (timeMs < machine.grantsFromMs) return { status: 'recovering', problem: recovering(machine.grantsFromMs - timeMs) }
-    const { claimant } = transport
-    return { status: 'ready', problem: claimant ? claimed(claimant) : silent(members) || undefined }
+    return { status: 'ready', problem: silent(members) || undefined }
   }
   const { role, term, applied, lastIndex } = node.status()
   return {

@@ -98,7 +98,7 @@ describe('each mistake has its sentence', () => {
     )
   })
 
-  test('R1 the first server comes back empty, with its first line: it takes no newcomer, and commands ask the others', async () => {
+  test('R1 the first server comes back empty, with its first line: it serves nobody, and commands ask the others', async () => {
     const first = await member({ name: 'a' })
     const flags = ['--join', first.address]
     const [b, c] = [await member({ name: 'b', flags }), await member({ name: 'c', flags })]
@@ -107,6 +107,9 @@ describe('each mistake has its sentence', () => {
     await killed(first.running)
     const a = await member({ ...first, data: newFolder() })
     await a.running.prints(/takes this server for one of its members.*--join/)
+    const begin = { method: 'POST', body: '{"owner":"x"}' }
+    expect((await fetch(`http://${a.address}/v1/operations/charge/p1/begin`, begin)).status).toBe(503)
+    expect((await fetch(`http://${a.address}/health/ready`)).status).toBe(503)
     await (await member({ name: 'd', flags })).running.prints(/Waiting for the leader/)
     const url = `raft://${a.address},${b.address},${c.address}`
     expect(await alonce(['status', '--store', url])).toMatchObject({ status: 1, out: expect.stringContaining('not answered') })

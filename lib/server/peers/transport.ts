@@ -39,7 +39,7 @@ export class Transport implements Peers, Network {
 
   /**
    * A member of another cluster that takes this lone server for one of its own: most likely its folder was lost, and it has founded a
-   * cluster by mistake. Clients refuse it for as long as it is alone.
+   * cluster by mistake. It must serve nobody.
    */
   get claimant(): Hello | undefined {
     if (!this.#claim || systemClock.monotonic() - this.#claim.atMs > CLAIM_MS) return undefined
