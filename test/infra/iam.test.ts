@@ -15,6 +15,8 @@ import { newAssembly, ofType, removeFolders, stackIn, type Template } from './sy
  */
 const TABLE_ARN = 'arn:aws:dynamodb:eu-west-1:111122223333:table/Orders2'
 afterAll(removeFolders)
+// It takes seconds, and the tests of the stack and of the constructs have it.
+process.env['CDK_VALIDATION'] = 'false'
 
 describe.skipIf(dynamodbMissing)(`permissions are enough and not more (${dynamodbMissing ?? 'running'})`, () => {
   const recording = new Recording()

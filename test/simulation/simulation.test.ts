@@ -8,7 +8,7 @@ import { runWorld } from './world.ts'
 
 const isLong = process.env['ALONCE_LONG'] === '1'
 const root = join(import.meta.dirname, '../..')
-/** Twice as many are run, in about 8 s on an idle machine. */
+/** Twice as many are run. */
 const SEEDS = isLong ? 2000 : 60
 
 describe('simulated worlds', () => {

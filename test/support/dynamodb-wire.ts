@@ -9,7 +9,7 @@ import { type RequestType, Throttled, type Wire } from '../../lib/testing/faulty
 import { agent } from './dynamodb-table.ts'
 import type { World } from './world.ts'
 
-/** The request as the SDK hands it to its HTTP handler, signed and serialised. */
+/** The request as the SDK hands it to its HTTP handler. */
 interface SdkRequest {
   readonly method: string
   readonly hostname: string
@@ -43,6 +43,15 @@ export interface Surroundings {
 const command = new AsyncLocalStorage<RequestType>()
 const flight = new AsyncLocalStorage<{ readonly left: () => void; readonly landed: Promise<unknown> }>()
 
+/** DynamoDB Local checks no signature, and making one costs a tenth of a request's processor time. */
+const UNSIGNED: NonNullable<DynamoDBClientConfig['signer']> = {
+  sign: async (request) => {
+    const credential = 'Credential=fake/20260115/us-east-1/dynamodb/aws4_request'
+    request.headers['authorization'] = `AWS4-HMAC-SHA256 ${credential}, SignedHeaders=host, Signature=0`
+    return request
+  },
+}
+
 /** Tells the wire which command the store's requests carry. */
 export function labelled(store: Store): Store {
   return {
@@ -66,7 +75,7 @@ export function labelled(store: Store): Store {
  */
 export function wiredClient(surroundings: Surroundings, config: DynamoDBClientConfig): CommandSender {
   const { world } = surroundings
-  const client = new DynamoDBClient({ ...config, requestHandler: handler(surroundings) })
+  const client = new DynamoDBClient({ signer: UNSIGNED, ...config, requestHandler: handler(surroundings) })
   return {
     send: async (sent, options) => {
       const left = Promise.withResolvers<void>()

@@ -604,13 +604,16 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
   })
 })
 
+let started: Promise<PGlite> | undefined
+/** One for both tests: its start takes seconds. */
+const pglite = (): Promise<PGlite> => (started ??= PGlite.create())
+
 test('PGlite does not wait for the disk, as its guide warns', async () => {
-  await using database = await PGlite.create()
-  expect((await database.query('SHOW fsync')).rows).toEqual([{ fsync: 'off' }])
+  expect((await (await pglite()).query('SHOW fsync')).rows).toEqual([{ fsync: 'off' }])
 })
 
 test('what opens transactions is refused as one, at once', async () => {
-  const database = await PGlite.create()
+  const database = await pglite()
   await database.exec(postgresTable())
   const store = postgresStore({ client: database, ...PATIENT })
   const url = 'postgres://127.0.0.1:1/nowhere'
