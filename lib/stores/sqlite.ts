@@ -158,17 +158,22 @@ class FileRows implements SqliteRows {
     this.#isLogRewritten = true
   }
 
-  /**
-   * `BEGIN` would join the snapshot of a statement that the caller has not read to its end, and `ROLLBACK` would undo what that writes.
-   * An update may try beside one that only reads: SQLite refuses to write on a snapshot that is old. It refuses a savepoint beside one that writes.
-   */
-  #refuseOpenStatement(isUpdate: boolean): void {
+  /** `BEGIN` would join the snapshot of a statement that the caller has not read to its end. */
+  #refuseOpenStatement(): void {
     try {
-      this.#database.exec(isUpdate ? 'SAVEPOINT alonce; RELEASE alonce' : 'PRAGMA wal_checkpoint(NOOP)')
+      this.#database.exec('PRAGMA wal_checkpoint(NOOP)')
     } catch (error) {
       // Before SQLite 3.51 it is a real checkpoint, of attached files too, whose other errors are not ours.
-      if (isUpdate || codeOf(error) === SQLITE_LOCKED) throw error
+      if (codeOf(error) === SQLITE_LOCKED) throw error
     }
+  }
+
+  /**
+   * Our `ROLLBACK` would undo a statement of the caller's that still writes: beside one, SQLite refuses a savepoint. And in the caller's
+   * transaction `BEGIN IMMEDIATE` would take the write lock before it fails, and leave it there: a plain `BEGIN` fails without.
+   */
+  #refuseToHarmCaller(): void {
+    this.#database.exec('SAVEPOINT alonce; RELEASE alonce; BEGIN; COMMIT')
   }
 
   #look(get: SqliteStatement, key: string): Seen {
@@ -186,7 +191,9 @@ class FileRows implements SqliteRows {
     try {
       if (!waits || !this.#statements) this.#database.exec(`PRAGMA busy_timeout = ${waits ? BUSY_MS : 0}`)
       this.#statements ??= prepared(this.#database)
-      if (this.#isCallers) this.#refuseOpenStatement(isUpdate)
+      // What has begun may try: SQLite refuses to write on a snapshot that is old.
+      if (this.#isCallers && !isUpdate) this.#refuseOpenStatement()
+      if (this.#isCallers && begin !== 'BEGIN') this.#refuseToHarmCaller()
       if (begin !== 'BEGIN') this.#rewriteLog()
       this.#database.exec(begin)
       if (begin !== 'BEGIN') this.#vainWaits = 0

@@ -152,6 +152,24 @@ test('a transaction that the caller has left open neither hides nor takes back a
   await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
 })
 
+test.each([
+  ['BEGIN', undefined],
+  ['BEGIN; SELECT * FROM alonce', 1],
+])('I11 a write that is refused after the caller’s %s leaves the file open to others', async (sql, version) => {
+  const path = join(folder, `reading-${version}.db`)
+  const database = new DatabaseSync(path)
+  const [rows, other] = [sqliteRows({ database }), sqliteRows({ path })]
+  for (const [one, key] of [
+    [other, 'first'],
+    [rows, 'k'],
+  ] as const)
+    await one.swap(key, undefined, { ...row(1), untilMs: EVER })
+  database.exec(sql)
+  await expect(rows.swap('k', version, { ...row(2), untilMs: EVER })).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  expect(await other.swap('k', 1, { ...row(3), untilMs: EVER })).toMatchObject({ applied: true })
+  for (const one of [rows, other]) one.close()
+})
+
 test.each(['readBigInts', 'returnArrays'])('a database with %s is as good', async (option) => {
   const rows = sqliteRows({ database: new DatabaseSync(join(folder, `${option}.db`), { [option]: true }) })
   const there = row(Date.now(), { purgeAtMs: Date.now() })
