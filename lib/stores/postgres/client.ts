@@ -136,9 +136,11 @@ async function askAlone(client: Connection, text: string, values: Value[]): Prom
     statuses.set(client, undefined)
     client.connection?.on?.('readyForQuery', ({ status }) => statuses.set(client, status))
   }
+  const isOpen = (): boolean => (client.getTransactionStatus?.() ?? statuses.get(client)) === 'T'
+  // Before too: if our statement failed there, the caller's COMMIT would roll back without an error.
+  if (isOpen()) throw inTransaction()
   const answers = rowsIn(await client.query(text, values))
-  const status = client.getTransactionStatus?.() ?? statuses.get(client)
-  if (status === 'T' || client.isInTransaction?.()) throw inTransaction()
+  if (isOpen() || client.isInTransaction?.()) throw inTransaction()
   return answers
 }
 

@@ -191,6 +191,16 @@ else
       await own.end()
     })
 
+    test('nothing is sent into the transaction of a Client: a statement that fails there would turn its COMMIT into a ROLLBACK', async () => {
+      const client = await pool.connect()
+      await client.query('BEGIN')
+      const loaded = await postgresRows({ client, table: 'missing' })
+        .load('k')
+        .catch((error) => error)
+      const { command } = await client.query('COMMIT').finally(() => client.release())
+      expect([loaded.code, command]).toEqual(['CONFIG_INVALID', 'COMMIT'])
+    })
+
     test('where the client can’t tell, the server refuses what follows a write', async () => {
       const { name } = await open()
       const sql = postgres(serverUrl('postgres'), { max: 1, onnotice: () => undefined })
