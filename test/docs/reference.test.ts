@@ -137,7 +137,7 @@ test('docs/reference/stores.md has every option of the quorum', () => {
 test('docs/reference/stores.md has every option of the SQLite, the Redis and the Raft store, with its default', () => {
   const shared = { requestTimeoutMs: true, totalTimeoutMs: true, runtime: true } as const
   const defaults = { requestTimeoutMs: 1000, totalTimeoutMs: 3000 }
-  const sqlite: Names<SqliteStoreOptions> = { path: true, database: true, ...shared }
+  const sqlite: Names<SqliteStoreOptions> = { path: true, ...shared }
   expectDocumented(rowsOf('stores.md', 'SQLite'), sqlite, defaults)
   const raft: Names<RaftStoreOptions> = { servers: true, secret: true, tls: true, ...shared }
   expectDocumented(rowsOf('stores.md', 'Raft'), raft, defaults)

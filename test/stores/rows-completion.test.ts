@@ -1,10 +1,9 @@
 import { randomBytes } from 'node:crypto'
-import { DatabaseSync } from 'node:sqlite'
 import { type Store, withIdempotency } from 'alonce'
 import { type Rows, rowStore, unanswered } from 'alonce/rows'
-import { sqliteStore } from 'alonce/sqlite'
 import { expect, test } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
+import { transactionOpen } from '../../lib/stores/rows/rows.ts'
 import { outcome } from '../scenarios/idempotency/stage.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
@@ -63,17 +62,12 @@ test.each([5000, 30_000])('I40 a large result outlasts an outage of %d ms', asyn
 
 test('I40 a completion that meets another request’s transaction on its connection is sent again', async () => {
   const world = new World()
-  const runtime = world.client()
-  const database = new DatabaseSync(':memory:')
-  const store = sqliteStore({ database, runtime })
-  const first = withIdempotency(options(store), () => {
-    database.exec('BEGIN')
-    runtime.timer.after(20, () => database.exec('COMMIT'))
-    return 'charged'
-  })
-  expect(await world.run(first)).toBe('charged')
-  await world.advance(120_000)
-  expect(await world.run(withIdempotency(options(store), () => 'charged again'))).toBe('charged')
+  let refusals = 2
+  const carry = (bytes: number): void => {
+    if (bytes > 10_000 && refusals-- > 0) throw transactionOpen('client', 'of another request.')
+  }
+  expect(await duplicate(world, carry)).toEqual({ value: invoice })
+  expect(refusals).toBeLessThan(0)
 })
 
 test('I26 a short lease does not end while a large result is on its way', async () => {

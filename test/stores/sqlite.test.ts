@@ -5,7 +5,9 @@ import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { afterAll, describe, expect, test } from 'vitest'
 import { AlonceError, withIdempotency } from '../../lib/index.ts'
+import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
+import { FileRows } from '../../lib/stores/sqlite-rows.ts'
 import { EVER } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
@@ -28,7 +30,7 @@ test('I33 a file that another’s transaction has locked is no outage: a duplica
   const world = new World()
   const path = join(folder, 'locked.db')
   const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
-  const options = { store: sqliteStore({ database, runtime: world.client() }), operation: 'charge', key: 'p1' }
+  const options = { store: rowStore(new FileRows(database), { runtime: world.client() }), operation: 'charge', key: 'p1' }
   await world.run(withIdempotency(options, () => 'charged'))
   database.exec('PRAGMA busy_timeout = 0')
   other.exec('BEGIN IMMEDIATE')
@@ -59,7 +61,7 @@ test('a writer that does not go on stops this process for some waits only: in a 
     if (sql === 'BEGIN IMMEDIATE') waits.push(waitMs())
     database.exec(sql)
   }
-  const rows = sqliteRows({ database: { exec, prepare: (sql) => database.prepare(sql) as never, close: () => database.close() } })
+  const rows = new FileRows({ exec, prepare: (sql) => database.prepare(sql) as never, close: () => database.close() })
   const write = (key: string) => rows.swap(key, undefined, { ...row(1), untilMs: EVER })
   await write('first')
   const usualMs = waitMs()
@@ -72,8 +74,6 @@ test('a writer that does not go on stops this process for some waits only: in a 
   // For as long as a call lasts by default: calls that come together outlast a writer that is only slow.
   expect(waits.filter((ms) => ms === 1).length * usualMs).toBeGreaterThanOrEqual(3000)
   expect(waits.at(-1)).toBe(0)
-  // The database is its owner's too.
-  expect(waitMs()).toBe(usualMs)
   other.close()
   for (const key of ['k', 'next']) expect(await write(key)).toMatchObject({ applied: true })
   expect(waits.at(-1)).toBe(usualMs)
@@ -94,7 +94,7 @@ test('so does one that has locked the file before this process first uses it', a
       throw error
     }
   }
-  const rows = sqliteRows({ database: { exec, prepare: (sql) => database.prepare(sql) as never, close: () => database.close() } })
+  const rows = new FileRows({ exec, prepare: (sql) => database.prepare(sql) as never, close: () => database.close() })
   other.exec('BEGIN EXCLUSIVE')
   for (let round = 0; round < 20; round++) await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
   expect([waits[0], waits.at(-1)]).toEqual([1, 0])
@@ -137,51 +137,17 @@ describe('rows', () => {
   })
 })
 
-test('a transaction that the caller has left open neither hides nor takes back a record', async () => {
-  const database = new DatabaseSync(join(folder, 'open.db'))
-  const rows = sqliteRows({ database })
-  await rows.load('first')
-  database.exec('BEGIN')
-  const refused = { code: 'CONFIG_INVALID', option: 'database', message: expect.stringContaining('transaction open') }
-  await expect(rows.load('k')).rejects.toMatchObject(refused)
-  await expect(rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })).rejects.toMatchObject(refused)
-  await expect(sqliteRows({ database }).load('k')).rejects.toMatchObject(refused)
-  database.exec('ROLLBACK')
-  expect(await rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })).toMatchObject({ applied: true })
+test('a store that was closed says so', async () => {
+  const rows = sqliteRows({ path: join(folder, 'closed.db') })
+  await rows.load('k')
   rows.close()
   await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
-})
-
-test.each([
-  ['BEGIN', undefined],
-  ['BEGIN; SELECT * FROM alonce', 1],
-])('I11 a write that is refused after the caller’s %s leaves the file open to others', async (sql, version) => {
-  const path = join(folder, `reading-${version}.db`)
-  const database = new DatabaseSync(path)
-  const [rows, other] = [sqliteRows({ database }), sqliteRows({ path })]
-  for (const [one, key] of [
-    [other, 'first'],
-    [rows, 'k'],
-  ] as const)
-    await one.swap(key, undefined, { ...row(1), untilMs: EVER })
-  database.exec(sql)
-  await expect(rows.swap('k', version, { ...row(2), untilMs: EVER })).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
-  expect(await other.swap('k', 1, { ...row(3), untilMs: EVER })).toMatchObject({ applied: true })
-  for (const one of [rows, other]) one.close()
-})
-
-test.each(['readBigInts', 'returnArrays'])('a database with %s is as good', async (option) => {
-  const rows = sqliteRows({ database: new DatabaseSync(join(folder, `${option}.db`), { [option]: true }) })
-  const there = row(Date.now(), { purgeAtMs: Date.now() })
-  await rows.swap('k', undefined, { ...there, untilMs: EVER })
-  expect((await rows.load('k')).row).toEqual(there)
-  rows.close()
 })
 
 test('a full disk, another writer and a read-only file have written nothing', async () => {
   const path = join(folder, 'full.db')
   const database = new DatabaseSync(path)
-  const rows = sqliteRows({ database })
+  const rows = new FileRows(database)
   await rows.load('k')
   database.exec('PRAGMA max_page_count = 8')
   const large = { ...row(Date.now()), body: 'x'.repeat(200_000) }
@@ -191,22 +157,11 @@ test('a full disk, another writer and a read-only file have written nothing', as
   other.exec('BEGIN IMMEDIATE')
   await expect(rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })).rejects.toMatchObject(refused)
   other.exec('ROLLBACK')
-  const readOnly = sqliteRows({ database: new DatabaseSync(path, { readOnly: true }) })
+  const readOnly = new FileRows(new DatabaseSync(path, { readOnly: true }))
   await expect(readOnly.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })).rejects.toMatchObject({
     code: 'STORE_DENIED',
   })
   expect((await rows.load('k')).row).toBeUndefined()
-})
-
-test('I33 a read-only database is no outage, also if the log has what another has written', async () => {
-  const world = new World()
-  const path = join(folder, 'read-only.db')
-  const writer = sqliteStore({ path })
-  await withIdempotency({ store: writer, operation: 'pay', key: 'a' }, () => 'paid')
-  const store = sqliteStore({ database: new DatabaseSync(path, { readOnly: true }), runtime: world.client() })
-  const paying = withIdempotency({ store, operation: 'pay', key: 'b', onStoreUnavailable: 'run-unprotected' }, () => 'paid')
-  await expect(world.run(paying)).rejects.toMatchObject({ code: 'STORE_DENIED' })
-  for (const each of [store, writer]) each.close()
 })
 
 test('what another process has left in the log is written anew before the first write: its fsync may have failed', async () => {
@@ -220,55 +175,6 @@ test('what another process has left in the log is written anew before the first 
   for (const rows of [earlier, later, withoutLog]) rows.close()
 })
 
-// Its snapshot is the store's too: reads are old, and once another process has written, no result can be stored.
-test.each(['SELECT id FROM own', 'UPDATE own SET id = id + 10 RETURNING id'])(
-  'a statement that the caller goes through is an open transaction, and is left as it is: %s',
-  async (statement) => {
-    const database = new DatabaseSync(join(folder, `iterated-${statement[0]}.db`))
-    const rows = sqliteRows({ database })
-    await rows.load('k')
-    database.exec('CREATE TABLE own (id); INSERT INTO own VALUES (1), (2)')
-    const write = () => rows.swap('k', undefined, { ...row(1), untilMs: EVER })
-    const refused = { code: 'CONFIG_INVALID', message: expect.stringContaining('iterate()'), retryAfterMs: expect.any(Number) }
-    const met: object[] = []
-    for (const own of database.prepare(statement).iterate()) {
-      met.push(own)
-      await expect(rows.load('k')).rejects.toMatchObject(refused)
-      await expect(write()).rejects.toMatchObject(refused)
-    }
-    expect(met).toHaveLength(2)
-    expect(database.prepare('SELECT id FROM own').all()).toEqual(met)
-    expect(await write()).toMatchObject({ applied: true })
-  },
-)
-
-test('what has begun is stored beside an iterator that the caller has left unfinished', async () => {
-  const path = join(folder, 'unfinished.db')
-  const database = new DatabaseSync(path)
-  const [rows, other] = [sqliteRows({ database }), sqliteRows({ path })]
-  await rows.swap('k', undefined, { ...row(1), untilMs: EVER })
-  database.exec('CREATE TABLE own (id); INSERT INTO own VALUES (1), (2)')
-  const own = database.prepare('SELECT id FROM own').iterate()
-  own.next()
-  expect(await rows.swap('k', 1, { ...row(2), untilMs: EVER })).toMatchObject({ applied: true })
-  expect((await other.load('k')).row).toEqual(row(2))
-  own.return?.()
-  for (const one of [rows, other]) one.close()
-})
-
-test('what has begun waits for a statement of the caller’s that writes, and does not roll it back', async () => {
-  const database = new DatabaseSync(join(folder, 'returning.db'))
-  const rows = sqliteRows({ database })
-  await rows.swap('k', undefined, { ...row(1), untilMs: EVER })
-  database.exec('CREATE TABLE own (paid); INSERT INTO own VALUES (0), (0)')
-  const write = () => rows.swap('k', 1, { ...row(2), untilMs: EVER })
-  for (const _ of database.prepare('UPDATE own SET paid = 1 RETURNING paid').iterate())
-    await expect(write()).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key: 'k', maybeApplied: false })
-  expect(database.prepare('SELECT paid FROM own').all()).toEqual([{ paid: 1 }, { paid: 1 }])
-  expect(await write()).toMatchObject({ applied: true })
-  rows.close()
-})
-
 test('a wrong option is told at construction', () => {
   const optionOf = (options: object): string | undefined => {
     try {
@@ -278,9 +184,8 @@ test('a wrong option is told at construction', () => {
     }
     return undefined
   }
-  expect(optionOf({})).toMatch(/^path: .*must be given/)
-  expect(optionOf({ path: 'a.db', database: {} })).toMatch(/^path: .*not both/)
-  expect(optionOf({ database: {} })).toMatch(/^database: /)
+  expect(optionOf({})).toMatch(/^path: .*must be the name of a file/)
+  expect(optionOf({ database: new DatabaseSync(':memory:') })).toMatch(/^database: /)
   expect(optionOf({ path: join(folder, 'missing/a.db') })).toMatch(/^path: .*Its folder must exist/)
   expect(optionOf({ path: join(folder, 'a.db'), pth: 1 })).toMatch(/^pth: /)
   expect(optionOf({ path: join(folder, 'a.db'), requestTimeoutMs: 1 })).toMatch(/^requestTimeoutMs: /)

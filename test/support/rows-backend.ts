@@ -5,7 +5,7 @@ import type { RecordKey } from '../../lib/records/record.ts'
 import { exactly } from '../../lib/records/time.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type Row, type Rows, type Seen, unanswered } from '../../lib/stores/rows/rows.ts'
-import { sqliteRows } from '../../lib/stores/sqlite.ts'
+import { FileRows } from '../../lib/stores/sqlite-rows.ts'
 import { Throttled, Wire } from '../../lib/testing/faulty-store.ts'
 import type { Backend } from './backends.ts'
 import { currentCommand, labelled } from './dynamodb-wire.ts'
@@ -43,7 +43,7 @@ export const memoryRows: Backend = rowsBackend('rows', async (world) => {
 
 const file = new DatabaseSync(':memory:')
 export const inFile: Database = {
-  rows: sqliteRows({ database: file }),
+  rows: new FileRows(file),
   delete: async (key) => void file.prepare('DELETE FROM alonce WHERE key = ?').run(key),
 }
 

@@ -1,0 +1,193 @@
+import { readable } from '../check.ts'
+import { AlonceError, type ErrorCode } from '../errors.ts'
+import { exactly } from '../records/time.ts'
+import { type Clock, systemClock } from '../runtime.ts'
+import {
+  type ListedRows,
+  type ListRows,
+  type NextRow,
+  type Row,
+  type Rows,
+  refusedRow,
+  type Seen,
+  type Swapped,
+  unanswered,
+} from './rows/rows.ts'
+
+/** What we need of `node:sqlite`'s `DatabaseSync`. */
+export interface SqliteDatabase {
+  exec(sql: string): unknown
+  prepare(sql: string): SqliteStatement
+  close(): void
+}
+
+interface SqliteStatement {
+  get(...values: unknown[]): unknown
+  all(...values: unknown[]): unknown[]
+  run(...values: unknown[]): { readonly changes: number | bigint }
+}
+
+/** Waiting for another process stops this one, so it is short: the row store tries again. */
+const BUSY_MS = 250
+/** After so many in a row the other stands still. More would keep this process from hearing the other members of a quorum. */
+const MAX_VAIN_WAITS = 12
+
+// With `synchronous = NORMAL` a power cut could take back the last commits: a lock would be granted twice.
+const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
+CREATE TABLE IF NOT EXISTS alonce (key TEXT PRIMARY KEY NOT NULL, version INTEGER NOT NULL, body TEXT NOT NULL, purge_at INTEGER);
+CREATE INDEX IF NOT EXISTS alonce_purge_at ON alonce (purge_at)`
+
+const COLUMNS = 'version, body, purge_at AS purgeAtMs'
+
+interface Columns {
+  readonly version: number
+  readonly body: string
+  readonly purgeAtMs: number | null
+}
+
+/** The connection must be its own: on a shared one, our transactions and the caller's would join, and take each other's writes back. */
+export class FileRows implements Rows {
+  readonly name = 'sqlite'
+  readonly #database: SqliteDatabase
+  readonly #clock: Clock
+  #statements: Statements | undefined
+  #isClosed = false
+  #isLogRewritten = false
+  /** Since the last write. */
+  #vainWaits = 0
+
+  constructor(database: SqliteDatabase, clock: Clock = systemClock) {
+    this.#database = database
+    this.#clock = clock
+  }
+
+  load(key: string): Promise<Seen> {
+    return this.#transaction('BEGIN', ({ get }) => this.#look(get, key)).catch(ifLocked(key))
+  }
+
+  swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
+    const write = ({ get, put }: Statements): Swapped => {
+      const seen = this.#look(get, key)
+      if (seen.row?.version !== version || seen.now.latest > next.untilMs) return { ...seen, applied: false }
+      put.run(key, next.version, next.body, next.purgeAtMs ?? null)
+      return { row: next, now: seen.now, applied: true }
+    }
+    return this.#transaction('BEGIN IMMEDIATE', write).catch(ifLocked(key))
+  }
+
+  purge(most: number): Promise<number> {
+    return this.#transaction('BEGIN IMMEDIATE', ({ purge }) => Number(purge.run(this.#clock.wall(), most).changes))
+  }
+
+  /** By key: that order lasts. */
+  list({ prefix, from = '', most }: ListRows): Promise<ListedRows> {
+    return this.#transaction('BEGIN', ({ list }) => {
+      const found = list.all(from, prefix, prefix, most) as (Columns & { readonly key: string })[]
+      const rows = found.map((row) => ({ key: row.key, ...rowOf(row) }))
+      const next = rows.length < most ? undefined : rows.at(-1)?.key
+      return { rows, scanned: rows.length, next, now: exactly(this.#clock.wall()) }
+    })
+  }
+
+  close(): void {
+    if (!this.#isClosed) this.#database.close()
+    this.#isClosed = true
+  }
+
+  /**
+   * After an fsync that failed in an earlier process, the log has a part that is in the kernel's cache only. A reboot would take it away,
+   * and all that we have appended with it. Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
+   */
+  #rewriteLog(): void {
+    if (!this.#isLogRewritten) this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    this.#isLogRewritten = true
+  }
+
+  #look(get: SqliteStatement, key: string): Seen {
+    const found = get.get(key) as Columns | undefined
+    return { row: found && rowOf(found), now: exactly(this.#clock.wall()) }
+  }
+
+  async #transaction<A>(begin: string, work: (statements: Statements) => A): Promise<A> {
+    let isCommitting = false
+    const waits = this.#vainWaits < MAX_VAIN_WAITS
+    try {
+      if (!waits || !this.#statements) this.#database.exec(`PRAGMA busy_timeout = ${waits ? BUSY_MS : 0}`)
+      this.#statements ??= prepared(this.#database)
+      if (begin !== 'BEGIN') this.#rewriteLog()
+      this.#database.exec(begin)
+      if (begin !== 'BEGIN') this.#vainWaits = 0
+      try {
+        const answer = work(this.#statements)
+        isCommitting = true
+        this.#database.exec('COMMIT')
+        return answer
+      } catch (error) {
+        rollBack(this.#database)
+        throw error
+      }
+    } catch (error) {
+      if (isBusy(error)) this.#vainWaits++
+      throw failure(error, isCommitting)
+    } finally {
+      if (!waits) readable(() => this.#database.exec(`PRAGMA busy_timeout = ${BUSY_MS}`))
+    }
+  }
+}
+
+interface Statements {
+  readonly get: SqliteStatement
+  readonly put: SqliteStatement
+  readonly purge: SqliteStatement
+  readonly list: SqliteStatement
+}
+
+function prepared(database: SqliteDatabase): Statements {
+  database.exec(SETUP)
+  return {
+    get: database.prepare(`SELECT ${COLUMNS} FROM alonce WHERE key = ?`),
+    put: database.prepare('INSERT OR REPLACE INTO alonce (key, version, body, purge_at) VALUES (?, ?, ?, ?)'),
+    purge: database.prepare('DELETE FROM alonce WHERE key IN (SELECT key FROM alonce WHERE purge_at < ? LIMIT ?)'),
+    list: database.prepare(
+      `SELECT key, ${COLUMNS} FROM alonce WHERE key > ? AND substr(key, 1, length(?)) = ? ORDER BY key LIMIT ?`,
+    ),
+  }
+}
+
+const rowOf = ({ version, body, purgeAtMs }: Columns): Row => ({ version, body, purgeAtMs: purgeAtMs ?? undefined })
+
+function rollBack(database: SqliteDatabase): void {
+  try {
+    database.exec('ROLLBACK')
+  } catch {
+    // SQLite has done it itself, as after a full disk.
+  }
+}
+
+/** By SQLite's primary result code, https://www.sqlite.org/rescode.html. What is left may pass: a busy or full disk. */
+const CODES: { readonly [result: number]: ErrorCode } = {
+  3: 'STORE_DENIED',
+  8: 'STORE_DENIED',
+  11: 'STORE_SCHEMA',
+  14: 'STORE_NOT_FOUND',
+  26: 'STORE_SCHEMA',
+}
+
+function failure(cause: unknown, maybeApplied: boolean): AlonceError {
+  const { errcode = 0, code: name } = cause as { readonly errcode?: number; readonly code?: string }
+  const message = messageOf(cause)
+  const isOtherTable = /no such column|no column named/.test(message)
+  const code = name === 'ERR_INVALID_STATE' ? 'STORE_NOT_FOUND' : isOtherTable ? 'STORE_SCHEMA' : CODES[errcode & 0xff]
+  return code ? new AlonceError(code, `SQLite: ${message}.`, { cause }) : unanswered('sqlite', cause, maybeApplied)
+}
+
+const SQLITE_BUSY = 5
+const isBusy = (cause: unknown): boolean => (((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff) === SQLITE_BUSY
+
+const ifLocked =
+  (key: string) =>
+  (error: AlonceError): never => {
+    throw isBusy(error.cause) ? refusedRow(key, error) : error
+  }
+
+export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
