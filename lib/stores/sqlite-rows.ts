@@ -177,7 +177,8 @@ function failure(cause: unknown, maybeApplied: boolean): AlonceError {
   const { errcode = 0, code: name } = cause as { readonly errcode?: number; readonly code?: string }
   const message = messageOf(cause)
   const isOtherTable = /no such column|no column named/.test(message)
-  const code = name === 'ERR_INVALID_STATE' ? 'STORE_NOT_FOUND' : isOtherTable ? 'STORE_SCHEMA' : CODES[errcode & 0xff]
+  const isGone = name === 'ERR_INVALID_STATE' || /no such table/.test(message)
+  const code = isGone ? 'STORE_NOT_FOUND' : isOtherTable ? 'STORE_SCHEMA' : CODES[errcode & 0xff]
   return code ? new AlonceError(code, `SQLite: ${message}.`, { cause }) : unanswered('sqlite', cause, maybeApplied)
 }
 

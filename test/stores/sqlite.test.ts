@@ -137,6 +137,15 @@ describe('rows', () => {
   })
 })
 
+test('I33 a table that somebody has dropped is no outage', async () => {
+  const path = join(folder, 'dropped.db')
+  const [rows, other] = [sqliteRows({ path }), new DatabaseSync(path)]
+  await rows.load('k')
+  other.exec('DROP TABLE alonce')
+  await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
+  for (const each of [rows, other]) each.close()
+})
+
 test('a store that was closed says so', async () => {
   const rows = sqliteRows({ path: join(folder, 'closed.db') })
   await rows.load('k')
