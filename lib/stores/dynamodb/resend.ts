@@ -276,6 +276,8 @@ export const throughClient =
 function ownClient(config: DynamoDBClientConfig): Client {
   /** When the first command came after the last HTTP request. Infinity: this client has made none yet. */
   let waitingSinceMs: number | undefined = Number.POSITIVE_INFINITY
+  /** When the first command came that made this client fetch new credentials. */
+  let refreshingSinceMs = Number.POSITIVE_INFINITY
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
@@ -288,16 +290,20 @@ function ownClient(config: DynamoDBClientConfig): Client {
     const nowMs = log.call.at.monotonic
     waitingSinceMs ??= nowMs
     // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has all the time that it needs.
-    if (nowMs - waitingSinceMs > CREDENTIALS_MS) {
-      waitingSinceMs = Number.POSITIVE_INFINITY
+    if (nowMs - Math.min(waitingSinceMs, refreshingSinceMs) > CREDENTIALS_MS) {
+      waitingSinceMs = refreshingSinceMs = Number.POSITIVE_INFINITY
       client = sdkClient({ ...config, requestHandler: requestHandler as never }, noting)
     }
     ;(command as SdkCommand).input[LOG] = log
     const asked = client
     return asked.send(command).catch(async (error) => {
-      if (asked === client) waitingSinceMs = undefined
+      if (asked !== client) throw error
+      waitingSinceMs = undefined
       // The SDK tells their end by this machine's clock, which may be behind.
-      if (/^ExpiredToken/.test(error?.name)) await asked.config.credentials({ forceRefresh: true }).catch(() => undefined)
+      if (!/^ExpiredToken/.test(error?.name)) throw error
+      refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
+      await asked.config.credentials({ forceRefresh: true }).catch(() => undefined)
+      if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
       throw error
     })
   }

@@ -120,12 +120,13 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
   })
 
   /** A store that has worked, and whose first credentials have ended. `next` says when the later ones come. */
-  async function refreshing(next: (issued: number) => Promise<void> | undefined) {
+  async function refreshing(next: (issued: number) => Promise<void> | undefined, whoKnows = 'the SDK') {
     let [issued, nowMs, patienceMs] = [0, 0, 0]
-    const firstEnd = new Date('2100-01-01')
+    const issue = () => ({ accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date('2100-01-01') })
+    const first = issue()
     const credentials = async () => {
       if (++issued > 1) await next(issued)
-      return { accessKeyId: 'key2', secretAccessKey: 'secret', expiration: issued > 1 ? new Date('2100-01-01') : firstEnd }
+      return issued > 1 ? issue() : first
     }
     const runtime: Runtime = {
       ...systemRuntime,
@@ -139,7 +140,8 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       return store.read(key)
     }
     await readAt(0)
-    firstEnd.setTime(0)
+    if (whoKnows === 'the SDK') first.expiration.setTime(0)
+    else first.accessKeyId = 'key1'
     const failsAt = async (seconds: number, withIssued: number): Promise<void> => {
       await expect(readAt(seconds, 20)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
       await expect.poll(() => issued).toBe(withIssued)
@@ -147,12 +149,18 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     return { readAt, failsAt, issued: () => issued }
   }
 
-  test('L3 a request for credentials that gets no answer does not stop the store for good', async () => {
-    const { readAt, failsAt, issued } = await refreshing((issued) => (issued === 2 ? new Promise(() => undefined) : undefined))
-    await failsAt(60, 2)
-    await failsAt(64, 2)
-    expect([await readAt(66), issued()]).toEqual([undefined, 3])
-  })
+  test.each(['the SDK', 'only DynamoDB'])(
+    'L3 a lost request for credentials does not stop the store for good, if %s knows of their end',
+    async (who) => {
+      const { readAt, failsAt, issued } = await refreshing(
+        (issued) => (issued === 2 ? new Promise(() => undefined) : undefined),
+        who,
+      )
+      await failsAt(60, 2)
+      await failsAt(64, 2)
+      expect([await readAt(66), issued()]).toEqual([undefined, 3])
+    },
+  )
 
   test('L3 nor does one that follows refusals', async () => {
     const refusal = () => Promise.reject(Object.assign(new Error('STS is away'), { name: 'TimeoutError' }))
