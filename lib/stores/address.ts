@@ -158,8 +158,9 @@ function partsOf(text: string, own: readonly string[], others: readonly string[]
 function serverName(url: string): string {
   const [, scheme, server = '', database = ''] = /^([a-z]+):\/\/(?:[^/]*@)?([^/?]*)(\/[^?]*)?/i.exec(url) ?? []
   if (server === '' && url.includes('@/')) throw invalid('has no server after its "@". Beside "?host=", write "@localhost/".')
-  // A client would put the whole URL into its error. Several hosts are no URL, but some clients take them.
-  if (scheme === undefined || !URL.canParse(url.replace(/,[^/?]*/, ''))) throw invalid(`is no URL of a server, or ${UNESCAPED}`)
+  // A client would put the whole URL into its error. Several hosts are no URL, but clients of PostgreSQL take them.
+  if (scheme === undefined || !URL.canParse(scheme.startsWith('redis') ? url : url.replace(/,[^/?]*/, '')))
+    throw invalid(`is no URL of a server, or ${UNESCAPED}`)
   return `${scheme}://${server}${database}`
 }
 

@@ -60,6 +60,7 @@ describe('refuses', () => {
     ['postgres://db/shop?tabel=locks', 'unknown parameter "tabel". It takes table'],
     ['postgres://ann:pw@/shop?host=/cloudsql/p:r:i', 'write "@localhost/"'],
     ['redis://cache?table=locks', 'unknown parameter "table". It takes prefix.'],
+    ['redis://:pw@a:6379,b:6379', 'is no URL of a server'],
     ['dynamodb://', 'must name the table'],
     ['dynamodb:alonce?regoin=x', 'unknown parameter "regoin"'],
     ['quorum:sqlite:./a memory: sqlite:./b', 'in its quorum'],
