@@ -55,7 +55,7 @@ export const otherCluster = ({ address, group }: Hello, own: string): string =>
   `${address} belongs to cluster ${group?.clusterId}, this folder to ${own}. Nothing was exchanged. Keep the one that your applications have used last, unless it began empty after a loss. Stop all servers of the other, move their folders aside, and when the kept one runs, start them with an empty "data".`
 
 export const claimed = ({ address, group }: Hello): string =>
-  `${address} of cluster ${group?.clusterId} takes this server for one of its members, and this one runs alone: two clusters would grant the same locks. It serves nobody. If it has lost its folder, stop it, move the new one aside, and start it with --join ${address}. Otherwise stop the other cluster.`
+  `${address} of cluster ${group?.clusterId} takes this server for one of its members, and this one runs alone: two clusters would grant the same locks. It serves nobody. If it has lost its folder, stop it, move the new one aside, and start it with --join ${address}. Otherwise stop the other cluster, and start this server again.`
 
 export const maybeAlive = (address: string): string =>
   `A server is running at ${address}, and does not say whether it is of this cluster. Nothing was changed. Stop it, or set its ALONCE_SECRET and ALONCE_TLS_… here too.`

@@ -15,6 +15,8 @@ export interface ServerStatus {
   /** Why it is not ready, or not whole, in a sentence. */
   readonly problem: string | undefined
   readonly clusterId: string
+  /** The cluster began with a backup, or with `alonce recover`. */
+  readonly isRestored: boolean
   readonly name: string
   readonly role: string
   readonly leader: string | undefined
@@ -63,6 +65,7 @@ export async function statusOf({ node, machine }: Member, surroundings: Surround
   return {
     ...state(),
     clusterId: node.group.clusterId,
+    isRestored: machine.grantsFromMs > 0,
     name: node.name,
     role,
     leader: members.find(({ leads }) => leads)?.name,

@@ -151,6 +151,7 @@ describe('each mistake has its sentence', () => {
     expect(await alonce(['recover', '--data', a.data, '--accept-loss'])).toMatchObject({ status: 0 })
     await (await member(a)).running.prints(/grants nothing for \d+ s/)
     expect(await pay(store, 'second')).toBe('first')
+    expect(await statusOf(a)).toMatchObject({ isRestored: true })
   })
 
   test('a pause: another leads meanwhile', async () => {

@@ -52,7 +52,7 @@ async function statusAt(endpoint: Endpoint, signal: AbortSignal): Promise<Found>
 /** The leader, if it is among them: it knows most. Otherwise the first that answers. Last comes one that clients would refuse. */
 export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
   const enough = new AbortController()
-  const fits = ({ status }: Found): boolean => endpoints.length === 1 || status.members.length > 1
+  const fits = ({ status }: Found): boolean => endpoints.length === 1 || status.members.length > 1 || status.isRestored
   const ask = async (endpoint: Endpoint): Promise<Found> => {
     const found = await statusAt(endpoint, enough.signal)
     if (fits(found) && leads(found)) enough.abort()

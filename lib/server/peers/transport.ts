@@ -4,7 +4,6 @@ import type { MemberId } from '../../raft/core/entry.ts'
 import type { Hello, Listener, Peers } from '../../raft/group/peers.ts'
 import type { GroupRecord } from '../../raft/group/record.ts'
 import type { Network, PeerMessage } from '../../raft/node/ports.ts'
-import { systemClock } from '../../runtime.ts'
 import { type Endpoint, get } from '../../stores/raft/endpoint.ts'
 import { Problem } from '../http/problem.ts'
 import type { ServerSettings } from '../options.ts'
@@ -12,19 +11,20 @@ import { askHello, headersOf, PEER_PATH, PEER_PROTOCOL, peerHelloIn, TO_HEADER }
 import { readMessages } from './incoming.ts'
 import { Outgoing } from './outgoing.ts'
 
-/** The others call several times a second. */
-const CLAIM_MS = 10_000
-
 /** The members' network. Each keeps a connection to each other one, also as a follower: an election then waits for no handshake. */
 export class Transport implements Peers, Network {
   readonly members: readonly string[]
   readonly join: readonly string[]
   /** With this member's secret and certificate. */
   readonly endpointAt: (address: string) => Endpoint
+  /**
+   * A member of another cluster that has taken this lone server for one of its own: most likely its folder was lost, and it has founded a
+   * cluster by mistake. It must serve nobody, also when the others have replaced it and call no more.
+   */
+  claimant: Hello | undefined
   onEnded: ((id: MemberId) => void) | undefined
   readonly outgoing: Map<MemberId, Outgoing> = new Map()
   #listener: Listener | undefined
-  #claim: { readonly by: Hello; readonly atMs: number } | undefined
 
   constructor({ members, join }: ServerSettings, endpointAt: (address: string) => Endpoint) {
     this.members = members
@@ -35,16 +35,6 @@ export class Transport implements Peers, Network {
   /** The newest record that this member has heard of. */
   get group(): GroupRecord | undefined {
     return this.#listener?.hello().group
-  }
-
-  /**
-   * A member of another cluster that takes this lone server for one of its own: most likely its folder was lost, and it has founded a
-   * cluster by mistake. It must serve nobody.
-   */
-  get claimant(): Hello | undefined {
-    if (!this.#claim || systemClock.monotonic() - this.#claim.atMs > CLAIM_MS) return undefined
-    const { group } = this
-    return group?.members.length === 1 && group.restoredFrom !== this.#claim.by.group?.clusterId ? this.#claim.by : undefined
   }
 
   listen(listener: Listener): void {
@@ -94,13 +84,19 @@ export class Transport implements Peers, Network {
   /** Another member's connection. @throws Problem unless it is of this cluster, and meant for this disk */
   accept(request: IncomingMessage, socket: Duplex): void {
     const [own, sender] = [this.answer(request), peerHelloIn(request)]
-    if (sender?.group && own.group && sender.group.clusterId !== own.group.clusterId)
-      this.#claim = { by: sender, atMs: systemClock.monotonic() }
+    if (sender?.group && own.group && this.#yields(own.group, sender.group)) this.claimant ??= sender
     if (!sender?.group || sender.group.clusterId !== own.group?.clusterId || request.headers[TO_HEADER] !== own.diskId)
       throw new Problem('stale')
     // It is back, so the way to it is open too.
     for (const { id, diskId } of sender.group.members) if (diskId === sender.diskId) this.outgoing.get(id)?.open()
     readMessages(socket, (message) => this.#listener?.receive(message, sender))
+  }
+
+  #yields({ clusterId, restoredFrom, members }: GroupRecord, other: GroupRecord): boolean {
+    if (other.clusterId === clusterId || other.clusterId === restoredFrom) return false
+    // A newcomer that was waiting may have asked before the others have called.
+    const hasFoundedAlone = this.members.length <= 1 && this.join.length === 0
+    return members.length <= (hasFoundedAlone ? 2 : 1)
   }
 
   close(): void {
