@@ -5,7 +5,7 @@ import { type Endpoint, endpointAt, endpointsAt } from '../../stores/raft/endpoi
 import { columns } from '../format.ts'
 import { STATUS, UsageError } from '../host.ts'
 import type { Session } from '../session.ts'
-import { type Found, fetched, leaderOf } from './requests.ts'
+import { type Found, fetched, leaderOf, leads } from './requests.ts'
 
 export function membersText(session: Session, members: readonly MemberStatus[]): string {
   const head = ['MEMBER', 'ADDRESS', 'ROLE', 'LAG', ''].map((text) => ({ text, color: 'dim' as const }))
@@ -54,7 +54,10 @@ export async function changeMember(session: Session, name: string, { by, yes }: 
   ]
   for (let polls = 0; polls < MAX_POLLS; polls++) {
     await sleep(systemRuntime.timer, POLL_MS)
-    const { members } = (await leaderOf(everybody).catch(() => ({ status }))).status
+    const found = await leaderOf(everybody).catch(() => undefined)
+    // A member that replays its log tells the members of long ago.
+    if (!found || !leads(found) || found.status.clusterId !== status.clusterId) continue
+    const { members } = found.status
     if (members.some(({ id }) => id === leaving)) continue
     session.print({ members }, membersText(session, members))
     return STATUS.done

@@ -69,7 +69,7 @@ export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
   throw errors.find(({ cause }) => !cause) ?? errors[0]
 }
 
-const leads = ({ status }: Found): boolean => status.role === 'leader' && status.status !== 'no-leader'
+export const leads = ({ status }: Found): boolean => status.role === 'leader' && status.status !== 'no-leader'
 
 /** The same, also among the members that they name. */
 export async function leaderOf(endpoints: readonly Endpoint[]): Promise<Found> {
