@@ -119,7 +119,11 @@ function postgresAddress(text: string): Address {
 
 function redisAddress(text: string): Address {
   const { url, own } = partsOf(text, ['prefix'])
-  return { kind: 'redis', name: serverName(url), url, prefix: own['prefix'] }
+  const name = serverName(url)
+  // `ioredis` would go on in database 0, of the first server.
+  if (!/^\w+:\/\/[^/]*(\/\d*)?$/.test(name))
+    throw invalid('must have the number of a database after the server, or nothing. Several servers need "quorum:" in front.')
+  return { kind: 'redis', name, url, prefix: own['prefix'] }
 }
 
 function raftAddress(text: string, scheme: 'raft' | 'rafts'): Address {

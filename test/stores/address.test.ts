@@ -61,6 +61,8 @@ describe('refuses', () => {
     ['postgres://ann:pw@/shop?host=/cloudsql/p:r:i', 'write "@localhost/"'],
     ['redis://cache?table=locks', 'unknown parameter "table". It takes prefix.'],
     ['redis://:pw@a:6379,b:6379', 'is no URL of a server'],
+    ['redis://a/0 redis://b/0 redis://c/0', 'quorum:'],
+    ['redis://cache/prod', 'number of a database'],
     ['dynamodb://', 'must name the table'],
     ['dynamodb:alonce?regoin=x', 'unknown parameter "regoin"'],
     ['quorum:sqlite:./a memory: sqlite:./b', 'in its quorum'],
