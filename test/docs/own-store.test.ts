@@ -59,6 +59,7 @@ else {
   test.each([
     ['table', { pathname: '/sys' }, 'STORE_NOT_FOUND'],
     ['database', { pathname: '/missing' }, 'STORE_NOT_FOUND'],
+    ['name of a database', { pathname: '/' }, 'STORE_NOT_FOUND'],
     ['login', { username: 'nobody', password: 'wrong' }, 'STORE_DENIED'],
   ])('I33 the store for MySQL does not take a missing %s for an outage', async (_what, wrong, code) => {
     const own = storePool(Object.assign(new URL(server.url), wrong).href)
