@@ -34,6 +34,7 @@ else {
   const [{ TABLE, MysqlRows, storePool }, server] = await Promise.all([exampleOf('guides/own-store.md'), startMariaDB()])
   const pool = createPool(server.url)
   await pool.query(TABLE)
+  await pool.query('CREATE USER locked@localhost, locked@`127.0.0.1` ACCOUNT LOCK')
   afterAll(async () => {
     await pool.end()
     await server.stop()
@@ -60,6 +61,7 @@ else {
     ['table', { pathname: '/sys' }, 'STORE_NOT_FOUND'],
     ['database', { pathname: '/missing' }, 'STORE_NOT_FOUND'],
     ['name of a database', { pathname: '/' }, 'STORE_NOT_FOUND'],
+    ['right to log in', { username: 'locked', pathname: '/' }, 'STORE_DENIED'],
     ['login', { username: 'nobody', password: 'wrong' }, 'STORE_DENIED'],
   ])('I33 the store for MySQL does not take a missing %s for an outage', async (_what, wrong, code) => {
     const own = storePool(Object.assign(new URL(server.url), wrong).href)
