@@ -170,7 +170,7 @@ class HashRows implements Rows {
 function connection(client: Ioredis | NodeRedis): Connection {
   // A pool of `redis` has no `options`.
   const keyPrefix = String(Object(client?.options).keyPrefix ?? Object(client)._keyPrefix ?? '')
-  const isObject = Object(client) === client
+  const isObject = typeof client === 'object' && client !== null
   if (isObject && 'call' in client && typeof client.call === 'function') {
     return {
       keyPrefix,

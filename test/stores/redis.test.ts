@@ -201,6 +201,8 @@ test('a wrong option is told at construction', () => {
   const client = { sendCommand: async () => undefined }
   expect(() => redisStore({ client: {} as never })).toThrow('client')
   expect(() => redisStore({ client: undefined as never })).toThrow('client')
+  // Each function has a `call`, as ioredis does.
+  expect(() => redisStore({ client: (() => undefined) as never })).toThrow('client')
   expect(() => redisStore({ client: 'redis://:secret@cache' as never })).toThrow(/^Option "client"(?!.*secret)/)
   expect(() => redisStore({ client, keyPrefix: 'a' } as never)).toThrow('"keyPrefix" is not an option of redisStore')
   expect(() => redisStore({ client, prefix: 1 as never })).toThrow('prefix')
