@@ -96,6 +96,7 @@ describe('each mistake has its sentence', () => {
     expect((await (await member({ name: 'b', data })).running.ended()).err).toContain(
       `belongs to member b, and ${b.address} is running with it`,
     )
+    expect(await statusOf(a)).toMatchObject({ status: 'ready' })
   })
 
   test('R1 the first server comes back empty, with its first line: it serves nobody, and commands ask the others', async () => {
@@ -116,6 +117,15 @@ describe('each mistake has its sentence', () => {
     expect(await alonce(['status', '--store', `raft://${a.address}`])).toMatchObject({ status: 1 })
     await expect.poll(async () => (await alonce(['backup', join(newFolder(), 'b'), '--store', url])).out).toContain('1 record')
     expect(await votersAt(a)).toBe('a')
+
+    // After a power cut it starts first. The others refuse to start, and call only once.
+    await Promise.all([a, b, c].map(({ running }) => killed(running)))
+    const early = await member(a)
+    await early.running.prints(/serves/)
+    expect((await (await member(b)).running.ended()).err).toContain('belongs to cluster')
+    expect((await fetch(`http://${a.address}/v1/operations/charge/p1/begin`, begin)).status).toBe(503)
+    await early.running.prints(/takes this server for one of its members/)
+    expect((await fetch(`http://${a.address}/v1/backup`)).status).toBe(503)
   })
 
   test('R4 R19 an emptied disk: the printed command replaces it; a removed member is told, and stops', async () => {

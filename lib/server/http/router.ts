@@ -3,6 +3,7 @@ import { pipeline } from 'node:stream/promises'
 import { HELLO_HEADER, helloText } from '../../stores/raft/protocol.ts'
 import { backupOf } from '../backup.ts'
 import type { Desk } from '../desk.ts'
+import { claimed } from '../mistakes.ts'
 import type { ServerSettings } from '../options.ts'
 import { HELLO_PATH } from '../peers/hello.ts'
 import type { Transport } from '../peers/transport.ts'
@@ -75,11 +76,12 @@ const PAGES: { readonly [path: string]: Page } = {
   '/v1/backup': {
     summary: 'All records, for alonce restore',
     audience: 'operators',
-    // A backup that breaks off lacks its checksum, so the receiver knows.
-    serve: (response, site) =>
-      pipeline(backupOf(site.desk().member), response.setHeader('content-type', 'application/octet-stream')).catch(
-        () => undefined,
-      ),
+    async serve(response, site) {
+      if (site.transport.claimant) throw new Problem('unavailable', claimed(site.transport.claimant))
+      const backup = backupOf(site.desk().member)
+      // A backup that breaks off lacks its checksum, so the receiver knows.
+      await pipeline(backup, response.setHeader('content-type', 'application/octet-stream')).catch(() => undefined)
+    },
   },
 }
 

@@ -38,6 +38,15 @@ export async function askHello(endpoint: Endpoint, own?: Hello): Promise<Hello> 
   }
 }
 
+/** Calls as a member does, but for no disk, so the call is refused. Never rejects. */
+export async function callOnce(endpoint: Endpoint, own: Hello): Promise<void> {
+  const headers = { connection: 'upgrade', upgrade: PEER_PROTOCOL, ...headersOf(own) }
+  const request = get(endpoint, PEER_PATH, { timeout: SILENCE_MS, headers })
+  request.on('timeout', () => request.destroy()).on('error', () => undefined)
+  request.on('response', () => request.destroy())
+  await new Promise((resolve) => request.on('close', resolve))
+}
+
 const REASONS: { readonly [code: string]: string } = {
   ECONNREFUSED: 'connection refused',
   ECONNRESET: 'connection reset; does it use TLS?',

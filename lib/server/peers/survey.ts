@@ -7,7 +7,7 @@ import type { GroupRecord } from '../../raft/group/record.ts'
 import type { Disk } from '../../raft/log/disk.ts'
 import { endpointAt, get } from '../../stores/raft/endpoint.ts'
 import { otherCluster, superseded, twin } from '../mistakes.ts'
-import { HELLO_PATH } from './hello.ts'
+import { callOnce, HELLO_PATH } from './hello.ts'
 import type { Transport } from './transport.ts'
 
 export const identityOn = async (disk: Disk): Promise<FolderIdentity | undefined> =>
@@ -49,16 +49,21 @@ export async function refuseWrongFolder(
   transport: Transport,
   own: { readonly data: string; readonly address: string },
 ): Promise<void> {
-  const { seat, diskId } = (await identityOn(disk)) ?? {}
-  if (!seat) return
-  const { clusterId } = seat.group
+  const identity = await identityOn(disk)
+  if (!identity?.seat) return
+  const { name, diskId, seat } = identity
+  const { clusterId, members } = seat.group
   const running = await survey(transport, seat.group, own.address)
   const original = running.find((other) => other.diskId === diskId)
   if (original) throw new AlonceError('STORE_UNAVAILABLE', twin(own.data, original))
   for (const other of running) refuseSuccessor(other.address, other, clusterId)
   if (running.some(({ group }) => group?.clusterId === clusterId)) return
   const foreign = running.find(({ group, address }) => group && addressesOf(transport, undefined).includes(address))
-  if (foreign) throw new AlonceError('STORE_SCHEMA', otherCluster(foreign, clusterId))
+  if (!foreign) return
+  // A member that has lost its folder may have founded a cluster of its own. Nobody else would tell it.
+  if (!foreign.group?.restoredFrom && members.some((other) => other.address === foreign.address && other.diskId !== diskId))
+    await callOnce(transport.endpointAt(foreign.address), { name, diskId, address: own.address, listed: [], group: seat.group })
+  throw new AlonceError('STORE_SCHEMA', otherCluster(foreign, clusterId))
 }
 
 /** Members that were taken for lost may come back as a majority. @throws AlonceError if one that is silent has gone on without them */
