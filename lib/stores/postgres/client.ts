@@ -87,7 +87,7 @@ export function askOf(client: PostgresClient): Ask {
     )
   if (isPool(client)) return (text, values) => askPool(client, text, values)
   // Of `postgres`, only one with `max: 1` lets others into a transaction.
-  return 'unsafe' in client ? ask : (text, values) => askAlone(client, text, values)
+  return 'unsafe' in client ? ask : (text, values) => askSingle(client, text, values)
 }
 
 /** In place of a row: the server may be behind. Its connection is closed: after a failover, a new one leads to the primary. */
@@ -131,16 +131,24 @@ const ignore = (): void => undefined
 
 const statuses = new WeakMap<Connection, string | undefined>()
 
+/** As of the last statement that has ended. */
+const isOpen = (client: Connection): boolean => (client.getTransactionStatus?.() ?? statuses.get(client)) === 'T'
+
+/** Looks before too: if our statement failed in the caller's transaction, its COMMIT would roll back without an error. */
+async function askSingle(client: Connection, text: string, values: Value[]): Promise<readonly Answer[]> {
+  // The COMMIT may be under way. An empty statement waits for it, and can't fail.
+  if (isOpen(client)) await client.query('', [])
+  if (isOpen(client)) throw inTransaction()
+  return await askAlone(client, text, values)
+}
+
 async function askAlone(client: Connection, text: string, values: Value[]): Promise<readonly Answer[]> {
   if (!client.getTransactionStatus && !statuses.has(client)) {
     statuses.set(client, undefined)
     client.connection?.on?.('readyForQuery', ({ status }) => statuses.set(client, status))
   }
-  const isOpen = (): boolean => (client.getTransactionStatus?.() ?? statuses.get(client)) === 'T'
-  // Before too: if our statement failed there, the caller's COMMIT would roll back without an error.
-  if (isOpen()) throw inTransaction()
   const answers = rowsIn(await client.query(text, values))
-  if (isOpen() || client.isInTransaction?.()) throw inTransaction()
+  if (isOpen(client) || client.isInTransaction?.()) throw inTransaction()
   return answers
 }
 

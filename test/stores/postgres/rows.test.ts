@@ -201,6 +201,20 @@ else
       expect([loaded.code, command]).toEqual(['CONFIG_INVALID', 'COMMIT'])
     })
 
+    test.each(['a Pool', 'a Client'])('%s whose COMMIT is under way has no transaction open, and is not closed', async (kind) => {
+      const { name } = await open()
+      const own = new pg.Pool({ connectionString: serverUrl('postgres'), max: 1 })
+      const client = await own.connect()
+      await client.query('BEGIN')
+      const committed = client.query('SELECT pg_sleep(0.05); COMMIT').then(() => 'committed', String)
+      if (kind === 'a Pool') client.release()
+      const rows = postgresRows({ client: kind === 'a Pool' ? own : client, table: name })
+      const outcomes = await Promise.all([committed, rows.load('k').then(() => 'loaded', String)])
+      if (kind === 'a Client') client.release()
+      await own.end()
+      expect(outcomes).toEqual(['committed', 'loaded'])
+    })
+
     test('where the client can’t tell, the server refuses what follows a write', async () => {
       const { name } = await open()
       const sql = postgres(serverUrl('postgres'), { max: 1, onnotice: () => undefined })
