@@ -99,7 +99,14 @@ export class FileRows implements Rows {
    * and all that we have appended with it. Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
    */
   #rewriteLog(): void {
-    if (!this.#isLogRewritten) this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    if (this.#isLogRewritten) return
+    try {
+      this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    } catch (error) {
+      // So says a read-only file too, which is no outage. A write of nothing tells which it is.
+      if (codeOf(error) === SQLITE_IOERR) this.#database.exec('DELETE FROM alonce WHERE 0')
+      throw error
+    }
     this.#isLogRewritten = true
   }
 
@@ -174,16 +181,18 @@ const CODES: { readonly [result: number]: ErrorCode } = {
 }
 
 function failure(cause: unknown, maybeApplied: boolean): AlonceError {
-  const { errcode = 0, code: name } = cause as { readonly errcode?: number; readonly code?: string }
+  const { code: name } = cause as { readonly code?: string }
   const message = messageOf(cause)
   const isOtherTable = /no such column|no column named/.test(message)
   const isGone = name === 'ERR_INVALID_STATE' || /no such table/.test(message)
-  const code = isGone ? 'STORE_NOT_FOUND' : isOtherTable ? 'STORE_SCHEMA' : CODES[errcode & 0xff]
+  const code = isGone ? 'STORE_NOT_FOUND' : isOtherTable ? 'STORE_SCHEMA' : CODES[codeOf(cause)]
   return code ? new AlonceError(code, `SQLite: ${message}.`, { cause }) : unanswered('sqlite', cause, maybeApplied)
 }
 
 const SQLITE_BUSY = 5
-const isBusy = (cause: unknown): boolean => (((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff) === SQLITE_BUSY
+const SQLITE_IOERR = 10
+const codeOf = (cause: unknown): number => ((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff
+const isBusy = (cause: unknown): boolean => codeOf(cause) === SQLITE_BUSY
 
 const ifLocked =
   (key: string) =>

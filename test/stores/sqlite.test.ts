@@ -173,6 +173,17 @@ test('a full disk, another writer and a read-only file have written nothing', as
   expect((await rows.load('k')).row).toBeUndefined()
 })
 
+test('I33 a read-only file is no outage, also if the log has what another has written', async () => {
+  const world = new World()
+  const path = join(folder, 'read-only.db')
+  const writer = sqliteStore({ path })
+  await withIdempotency({ store: writer, operation: 'pay', key: 'a' }, () => 'paid')
+  const store = sqliteStore({ path: `file:${path}?mode=ro`, runtime: world.client() })
+  const paying = withIdempotency({ store, operation: 'pay', key: 'b', onStoreUnavailable: 'run-unprotected' }, () => 'paid')
+  await expect(world.run(paying)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+  for (const each of [store, writer]) each.close()
+})
+
 test('what another process has left in the log is written anew before the first write: its fsync may have failed', async () => {
   const [path, copy] = [join(folder, 'left.db'), join(folder, 'left-copy.db')]
   const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
