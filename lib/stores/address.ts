@@ -93,7 +93,7 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
     const databases = members.filter(
       (member) => member.kind === 'sqlite' || member.kind === 'postgres' || member.kind === 'redis',
     )
-    if (members.length > 0 && databases.length === members.length)
+    if (members.length > 0 && databases.length === members.length && !urls.some((url) => url.endsWith(',')))
       return { kind: 'quorum', name: `quorum of ${databases.map(({ name }) => name).join(', ')}`, members: databases, keepMs }
     throw invalid('must have databases in its quorum, and spaces between them: "quorum: postgres://… postgres://… redis://…".')
   },
@@ -107,6 +107,8 @@ export function addressOf(url: string | undefined): Address {
   if (url === undefined || url === '')
     throw invalid(`is ${url === '' ? 'empty' : 'undefined'}: the environment variable ALONCE_URL, or your own, is not set.`)
   const scheme = typeof url === 'string' ? /^\s*([a-z]+):/i.exec(url)?.[1]?.toLowerCase() : undefined
+  if (scheme !== undefined && scheme !== 'quorum' && /\S\s+(sqlite:|[a-z]+:\/\/)/i.test(url))
+    throw invalid('names several stores. They need "quorum:" in front.')
   if (scheme !== undefined && Object.hasOwn(SCHEMES, scheme))
     return SCHEMES[scheme]?.(scheme + url.trim().slice(scheme.length)) as Address
   throw invalid(`must begin with ${KNOWN}${scheme === undefined ? '' : `, not with "${scheme}:"`}.`)
@@ -121,8 +123,8 @@ function redisAddress(text: string): Address {
   const { url, own } = partsOf(text, ['prefix'])
   const name = serverName(url)
   // `ioredis` would go on in database 0, of the first server.
-  if (!/^\w+:\/\/[^/]*(\/\d*)?$/.test(name))
-    throw invalid('must have the number of a database after the server, or nothing. Several servers need "quorum:" in front.')
+  if (!/^\w+:\/\/[^/,]+(\/\d*)?$/.test(name))
+    throw invalid('must have one server, and after it the number of a database, or nothing. Several need "quorum:" in front.')
   return { kind: 'redis', name, url, prefix: own['prefix'] }
 }
 
