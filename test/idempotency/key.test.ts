@@ -10,6 +10,9 @@ describe('the record’s key', () => {
   test.each([
     { key: ['shop', 'undefined'] },
     { key: '[object Promise]' },
+    { key: [{}, {}].join() },
+    { key: String([1].values()) },
+    { key: ['ann', String(new Date('31.12.2026'))] },
     { key: 'k', scope: 'undefined' },
     { key: 'k', scope: ['eu', 'null'] },
   ])('I20 is missing where a part or the scope is such a text: %j', (parts) => {
