@@ -113,6 +113,7 @@ const isLazy = (value: { readonly [Symbol.toStringTag]?: string; readonly subscr
 
 /** Where the result is dropped, nobody would hear that a stream was never read to its end. A response's body does not matter. */
 export function refuseStream(value: unknown): void {
+  if (typeof value === 'function') throw hasRunBut('gives a function, which nobody calls. Call it, and wait for it.')
   const stream = Object(value)
   const isOpen = () => !stream.statusCode && (stream.readableEnded === false || stream.writableFinished === false)
   if (readable(isOpen)) throw hasRunBut(RUNS_LATE)

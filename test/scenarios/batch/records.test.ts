@@ -90,13 +90,14 @@ describe.each(backends)('records of a batch on $name', (backend) => {
   test.each([
     ['a generator', generator],
     ['a stream that nobody reads', () => Readable.from(['ann']).map(() => expect.unreachable())],
+    ['a function that nobody calls', () => () => expect.unreachable()],
   ])('L36 a message whose handler returns %s has run: it is returned each time, and does not run again', async (_, rows) => {
     const s = await open(backend)
     const ship = vi.fn(async () => rows())
     const record = message('o1')
     for (const _ of [1, 2]) expect(await s.deliver(s.consumer(ship), [record])).toEqual([record.messageId])
     expect(ship).toHaveBeenCalledOnce()
-    expect(s.failures).toMatchObject(Array(2).fill({ error: { message: expect.stringContaining('gives a generator') } }))
+    expect(s.failures).toMatchObject(Array(2).fill({ error: { message: expect.stringContaining('has run, and gives') } }))
   })
 
   test.each([
