@@ -82,10 +82,10 @@ function withFence(item: Values, attribute: string, fence: Fence): Values {
 }
 
 /** `SET` is a reserved word, so an attribute of this name appears as `#set` only. Each clause may appear once. */
-const SET = /(?<![#:.\w])SET\s+/i
+const SET = /(?<![#:.\w])SET\b\s*/i
 
 function setting({ UpdateExpression = '' }: FencedWrite, assignment: string): string {
-  if (SET.test(UpdateExpression)) return UpdateExpression.replace(SET, (set) => `${set}${assignment}, `)
+  if (SET.test(UpdateExpression)) return UpdateExpression.replace(SET, (set) => `${set.trimEnd()} ${assignment}, `)
   return `SET ${assignment} ${UpdateExpression}`.trimEnd()
 }
 

@@ -22,6 +22,7 @@ describe('a fenced write', () => {
     ['SET cents = :c', 'SET #alonceFence = :alonceFenceIsNotForDeletes, cents = :c'],
     ['set cents = :c REMOVE note', 'set #alonceFence = :alonceFenceIsNotForDeletes, cents = :c REMOVE note'],
     ['REMOVE note SET cents = :c', 'REMOVE note SET #alonceFence = :alonceFenceIsNotForDeletes, cents = :c'],
+    ['SET#c=:c', 'SET #alonceFence = :alonceFenceIsNotForDeletes, #c=:c'],
     ['ADD visits :one', 'SET #alonceFence = :alonceFenceIsNotForDeletes ADD visits :one'],
     ['REMOVE #set, a.#set', 'SET #alonceFence = :alonceFenceIsNotForDeletes REMOVE #set, a.#set'],
     ['REMOVE offset', 'SET #alonceFence = :alonceFenceIsNotForDeletes REMOVE offset'],
