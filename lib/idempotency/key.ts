@@ -25,7 +25,7 @@ export function onceKey(operation: string, parts: KeyParts): RecordKey {
 }
 
 /** What `fetch` and templates make of a value that holds no key: all such requests would be one. */
-const ACCIDENT = /^(?:undefined|null|NaN|Invalid Date|(?:\[object [\w ]+\],?)+)$/
+const ACCIDENT = /^(?:undefined|null|NaN|Invalid [Dd]ate\w*|(?:\[object [\w ]+\][, ]*)+)$/
 
 /** The same for a key that comes by HTTP, from Python and Go too. */
 export const isAccident = (key: string): boolean => ACCIDENT.test(key) || key === 'None' || key === '<nil>'
