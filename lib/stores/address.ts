@@ -107,7 +107,7 @@ export function addressOf(url: string | undefined): Address {
   if (url === undefined || url === '')
     throw invalid(`is ${url === '' ? 'empty' : 'undefined'}: the environment variable ALONCE_URL, or your own, is not set.`)
   const scheme = typeof url === 'string' ? /^\s*([a-z]+):/i.exec(url)?.[1]?.toLowerCase() : undefined
-  if (scheme !== undefined && scheme !== 'quorum' && /\S\s+(sqlite:|[a-z]+:\/\/)/i.test(url))
+  if (scheme !== undefined && scheme !== 'quorum' && /\S\s*[\s,;](sqlite:|[a-z]+:\/\/)/i.test(url))
     throw invalid('names several stores. They need "quorum:" in front.')
   if (scheme !== undefined && Object.hasOwn(SCHEMES, scheme))
     return SCHEMES[scheme]?.(scheme + url.trim().slice(scheme.length)) as Address

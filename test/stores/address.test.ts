@@ -63,6 +63,8 @@ describe('refuses', () => {
     ['redis://:pw@a:6379,b:6379', 'is no URL of a server'],
     ['redis://a/0 redis://b/0 redis://c/0', 'quorum:'],
     ['redis://a?prefix=a: redis://b?prefix=b: redis://c?prefix=c:', 'quorum:'],
+    ['redis://a?prefix=a:,redis://b?prefix=b:,redis://c?prefix=c:', 'quorum:'],
+    ['sqlite:a.db;sqlite:b.db', 'quorum:'],
     ['sqlite:a.db redis://:pw@a redis://b', 'quorum:'],
     ['redis://:pw@a,b:6379', 'one server'],
     ['redis://localhost,password=pw', 'one server'],
