@@ -100,8 +100,10 @@ describe('each mistake has its sentence', () => {
   })
 
   test('R1 the first server comes back empty, with its first line: it serves nobody, and commands ask the others', async () => {
-    const first = await member({ name: 'a' })
-    const flags = ['--join', first.address]
+    // It tells another name than the others are given, as a server that listens on 0.0.0.0 does.
+    const address = await newAddress()
+    const first = await member({ name: 'a', address, flags: ['--address', address.replace('127.0.0.1', 'localhost')] })
+    const flags = ['--join', address]
     const [b, c] = [await member({ name: 'b', flags }), await member({ name: 'c', flags })]
     for (const each of [b, c]) await expect.poll(() => votersAt(each).catch(String)).toBe('a b c')
     await pay(patientStore(first.address), 'first')

@@ -61,7 +61,8 @@ export async function refuseWrongFolder(
   const foreign = running.find(({ group, address }) => group && addressesOf(transport, undefined).includes(address))
   if (!foreign) return
   // A member that has lost its folder may have founded a cluster of its own. Nobody else would tell it.
-  if (!foreign.group?.restoredFrom && members.some((other) => other.address === foreign.address && other.diskId !== diskId))
+  const names = running.filter((other) => other.diskId === foreign.diskId).map(({ address }) => address)
+  if (!foreign.group?.restoredFrom && members.some((other) => names.includes(other.address) && other.diskId !== diskId))
     await callOnce(transport.endpointAt(foreign.address), { name, diskId, address: own.address, listed: [], group: seat.group })
   throw new AlonceError('STORE_SCHEMA', otherCluster(foreign, clusterId))
 }
