@@ -31,12 +31,14 @@ interface Connection extends QueryClient {
 }
 
 interface Borrowed extends Connection {
+  readonly readyForQuery?: boolean
   release(error?: unknown): void
   on(event: 'error', listener: () => void): unknown
   removeListener(event: 'error', listener: () => void): unknown
 }
 
 interface Pool {
+  readonly options?: { readonly pipeline?: unknown }
   connect(): Promise<Borrowed>
   connect(callback: (error: unknown, connection: Borrowed) => void): void
 }
@@ -65,6 +67,7 @@ export const takesBatches = (client: PostgresClient): boolean =>
  */
 export const hidesTransactions = (client: PostgresClient): boolean =>
   ('pipeline' in client && client.pipeline === true) ||
+  (isPool(client) && client.options?.pipeline === true) ||
   !(
     isPool(client) ||
     takesBatches(client) ||
@@ -105,6 +108,10 @@ async function askPool(pool: Pool, text: string, values: Value[]): Promise<reado
     return answers
   } catch (error) {
     failure = error
+    if (!isAlonceError(error, 'CONFIG_INVALID')) throw error
+    // It may have been released too early. Closed under its COMMIT, it would commit and tell of a failure.
+    while (connection.readyForQuery === false) await connection.query('', [])
+    failure = isOpen(connection)
     throw error
   } finally {
     connection.removeListener('error', ignore)

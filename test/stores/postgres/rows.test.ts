@@ -215,6 +215,20 @@ else
       expect(outcomes).toEqual(['committed', 'loaded'])
     })
 
+    test('a connection that was released too early is not closed under its COMMIT', async () => {
+      const { name } = await open()
+      const own = new pg.Pool({ connectionString: serverUrl('postgres'), max: 1 })
+      const client = await own.connect()
+      await client.query('BEGIN')
+      const committed = client.query('SELECT pg_sleep(0.05)').then(() => client.query('SELECT pg_sleep(0.05); COMMIT'))
+      client.release()
+      const loaded = postgresRows({ client: own, table: name }).load('k')
+      const outcomes = await Promise.all([committed.then(() => 'committed', String), loaded.catch(({ code }) => code)])
+      const kept = own.totalCount
+      await own.end()
+      expect([...outcomes, kept]).toEqual(['committed', 'CONFIG_INVALID', 1])
+    })
+
     test('where the client can’t tell, the server refuses what follows a write', async () => {
       const { name } = await open()
       const sql = postgres(serverUrl('postgres'), { max: 1, onnotice: () => undefined })
@@ -277,6 +291,18 @@ else
       const client = { query, pipeline: true, getTransactionStatus: () => 'I' }
       const written = postgresRows({ client, table: name }).swap('k', undefined, { ...row(1), untilMs: EVER })
       await expect(written.finally(() => connection.release(true))).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+    })
+
+    test('V1 nor does that of a pool that pipelines', async () => {
+      const { name } = await open()
+      const own = new pg.Pool({ connectionString: serverUrl('postgres'), max: 1, pipeline: true })
+      const client = await own.connect()
+      await client.query('BEGIN')
+      const query = client.query.bind(client)
+      const rolledBack = (text: string, values: unknown[]) => query(text, values).finally(() => query('ROLLBACK'))
+      Object.assign(client, { query: rolledBack }).release()
+      const written = postgresRows({ client: own, table: name }).swap('k', undefined, { ...row(1), untilMs: EVER })
+      await expect(written.finally(() => own.end())).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
     })
 
     test.each(['cause', 'original'])(
