@@ -294,7 +294,7 @@ const isCorrected = (record: OnceRecord, { fence, owner, unlessCompleted }: Once
   !isGhost(record, owner, moment)
 
 /** No provider remembers an idempotency key for longer. */
-const FORGOTTEN_MS = 400 * DAY_MS
+export const FORGOTTEN_MS: number = 400 * DAY_MS
 
 /** A day after `untilMs`. Once it was forgotten, the record lives on: without its epoch the old downstream keys would come back. */
 const purgeAt = (epoch: number | undefined, { latest }: Moment, untilMs: number): number =>

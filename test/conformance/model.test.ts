@@ -49,6 +49,12 @@ describe.each(everyBackend)('$name does what the pure functions permit', (backen
   })
 })
 
+test('a late hand-back of an operation that was once forgotten is permitted: only its keeping tells the time', async () => {
+  const memory = everyBackend.find(({ name }) => name === 'memory') as Backend
+  const { counts } = await compare(memory, 'once', { seed: 14_330_236, numRuns: 55 })
+  expect(counts.get('once.abandon abandoned')).toBeGreaterThan(0)
+})
+
 /** Stores with one bug each. A comparison that misses them would be worth nothing. */
 type Execute = <C extends Command>(inner: Store, command: C, options: SendOptions) => Promise<ReplyTo<C>>
 

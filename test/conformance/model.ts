@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Command, Reply } from '../../lib/records/command.ts'
 import { CLAIM_MS } from '../../lib/records/lock-rules.ts'
+import { FORGOTTEN_MS } from '../../lib/records/operation-rules.ts'
 import type { AlonceRecord } from '../../lib/records/record.ts'
 import { DAY_MS, type Moment } from '../../lib/records/time.ts'
 import { transition } from '../../lib/records/transition.ts'
@@ -114,7 +115,7 @@ function written({ command, after }: Observed): { readonly earliest: readonly nu
     after.kind === 'once' && command.type === 'once.complete'
       ? [after.retainUntilMs && after.retainUntilMs - command.retainMs]
       : []
-  const purged = after.purgeAtMs === undefined ? [] : [after.purgeAtMs - DAY_MS]
+  const purged = after.purgeAtMs === undefined ? [] : [after.purgeAtMs - DAY_MS, after.purgeAtMs - DAY_MS - FORGOTTEN_MS]
   const noted = 'by' in command ? [after.intervention?.atMs] : []
   const latest = [...lengths, ...signs, ...claims, ...retained, ...purged, ...noted].filter((ms) => ms !== undefined)
   return { earliest: after.tombstone ? [after.tombstone.atMs] : [], latest }
