@@ -670,6 +670,13 @@ test('I45 Lambda’s context counts among the further arguments of a fetch handl
   expect(onEvent).toHaveBeenCalledWith(expect.objectContaining({ event: 'started', label: 'r1' }))
 })
 
+test('a Response is refused on Lambda without a body too: its replay would be 200 and {}', async () => {
+  const pay = httpIdempotency(async () => new Response(null, { status: 503 }), options())
+  await expect(pay(httpEvent(sent), context)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  const again = await pay(httpEvent(sent), context)
+  expect(again).toMatchObject({ statusCode: 500 })
+})
+
 test('a body with a member "pipe" is no stream', async () => {
   const pay = httpIdempotency(async () => ({ statusCode: 201, body: { pipe: 'steel' } }), options())
   expect(await pay(httpEvent(sent), context)).toMatchObject({ statusCode: 201 })

@@ -182,6 +182,6 @@ async function judged<A>(answer: A, answers: Answers<A>, { stores, plan }: HttpS
 const streaming = (): AlonceError =>
   new AlonceError(
     'CONFIG_INVALID',
-    'The handler streams its response, and a stream can’t be stored and replayed. Return a whole body, or guard what the handler does with makeIdempotent instead.',
+    'The handler streams its response, and a stream can’t be stored and replayed. Return a whole body (on Lambda: no Response), or guard what the handler does with makeIdempotent instead.',
     { option: 'handler' },
   )

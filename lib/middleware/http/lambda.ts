@@ -80,6 +80,8 @@ type Parts = {
   /** The type of the value, if the handler has returned no status code. */
   readonly alonceMadeOf?: string
   readonly body?: unknown
+  /** Of a `Response`, which is `{}` as JSON. */
+  readonly arrayBuffer?: unknown
 }
 
 const lambdaAnswers = (form: EventForm, { omitted }: HttpSettings): Answers<unknown> => ({
@@ -91,7 +93,7 @@ const lambdaAnswers = (form: EventForm, { omitted }: HttpSettings): Answers<unkn
   },
   keep: async (answer) => {
     const sent = asSent(answer)
-    if (isParts(sent) && isStream(sent.body)) return 'streams'
+    if (isParts(sent) && (isStream(sent.body) || typeof sent.arrayBuffer === 'function')) return 'streams'
     return { kept: without(structured(sent, form), omitted) }
   },
   replay: (kept) => {
