@@ -677,6 +677,17 @@ test('a Response is refused on Lambda without a body too: its replay would be 20
   expect(again).toMatchObject({ statusCode: 500 })
 })
 
+test.each([
+  ['a Response', () => Response.json({}, { status: 201 })],
+  ['a bare stream', () => new Blob(['receipt']).stream()],
+])('%s is refused on Lambda whatever storeWhen says of 200: each repetition would run', async (_, answer) => {
+  const handler = vi.fn(async () => answer())
+  const pay = httpIdempotency(handler, { ...options(), storeWhen: (status) => status === 201 })
+  await expect(pay(httpEvent(sent), context)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  expect(await pay(httpEvent(sent), context)).toMatchObject({ statusCode: 500 })
+  expect(handler).toHaveBeenCalledOnce()
+})
+
 test('a body with a member "pipe" is no stream', async () => {
   const pay = httpIdempotency(async () => ({ statusCode: 201, body: { pipe: 'steel' } }), options())
   expect(await pay(httpEvent(sent), context)).toMatchObject({ statusCode: 201 })

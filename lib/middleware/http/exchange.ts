@@ -16,7 +16,8 @@ import type { Asked } from './request.ts'
 export interface Answers<A> {
   /** Whether a client can get this as an answer: what `transact` and `reconcile` are given. */
   isAnswer(value: unknown): value is A
-  status(answer: A): number
+  /** `streams` when what was returned is no answer of this entrance, and hides the status that the client will get. */
+  status(answer: A): number | 'streams'
   /** What is stored of it, without omitted headers; `streams` when there is no end that could be waited for. */
   keep(answer: A): Promise<{ readonly kept: unknown } | 'streams'>
   /** An answer made of what was kept, and marked as replayed. */
@@ -169,6 +170,7 @@ interface Judged {
 async function judged<A>(answer: A, answers: Answers<A>, { stores, plan }: HttpSettings): Promise<Judged> {
   try {
     const status = answers.status(answer)
+    if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
     if (!stores(status)) return { kept: answer, policy: NOT_LET_IN.has(status) ? 'retry' : plan.onFailure }

@@ -89,11 +89,12 @@ const lambdaAnswers = (form: EventForm, { omitted }: HttpSettings): Answers<unkn
   isAnswer: (value): value is unknown => form === 'http' || isStructured(asSent(value)),
   status: (answer) => {
     const sent = asSent(answer)
-    return isStructured(sent) ? Number(sent.statusCode) : 200
+    if (isStructured(sent)) return Number(sent.statusCode)
+    return streams(sent) ? 'streams' : 200
   },
   keep: async (answer) => {
     const sent = asSent(answer)
-    if (isParts(sent) && (isStream(sent.body) || typeof sent.arrayBuffer === 'function')) return 'streams'
+    if (streams(sent)) return 'streams'
     return { kept: without(structured(sent, form), omitted) }
   },
   replay: (kept) => {
@@ -115,6 +116,9 @@ const asSent = (answer: unknown): unknown =>
 
 const isStream = (body: unknown): boolean =>
   ['getReader', 'pipe', Symbol.asyncIterator].some((name) => typeof Object(body)[name] === 'function')
+
+const streams = (answer: unknown): boolean =>
+  isParts(answer) && (isStream(answer) || isStream(answer.body) || typeof answer.arrayBuffer === 'function')
 
 /** A copy without these headers. Cookies of format 2.0 are `Set-Cookie` headers under another name. */
 function without(answer: unknown, omitted: ReadonlySet<string>): unknown {
