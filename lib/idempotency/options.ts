@@ -320,8 +320,11 @@ function codecOf(codec: Codec | undefined): Codec {
   if (typeof codec?.encode !== 'function' || typeof codec.decode !== 'function') {
     throw configInvalid('codec', 'must have the functions encode and decode.')
   }
-  if (!/^[\w.-]{1,32}$/.test(codec.id) || ['json', 'undefined'].includes(codec.id ?? 'undefined')) {
-    throw configInvalid('codec', 'must have an id of 1 to 32 letters, digits, ".", "_" or "-"; "json" and "undefined" are taken.')
+  if (typeof codec.id !== 'string' || !/^[\w.-]{1,32}$/.test(codec.id) || ['json', 'undefined'].includes(codec.id)) {
+    throw configInvalid(
+      'codec',
+      'must have as its id a string of 1 to 32 letters, digits, ".", "_" or "-"; "json" and "undefined" are taken.',
+    )
   }
   return codec
 }

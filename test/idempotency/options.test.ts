@@ -36,6 +36,7 @@ test.each<[string, object]>([
   ['onUnstorable', { onUnstorable: 'drop' }],
   ['codec', { codec: { id: 'x' } }],
   ['codec', { codec: { ...codec, id: 'json' } }],
+  ['codec', { codec: { ...codec, id: 2 } }],
   ['codec', { codec: { ...codec, id: 'a+b' } }],
   ['label', { label: 'x'.repeat(257) }],
   ['onEvent', { onEvent: 'log' }],
