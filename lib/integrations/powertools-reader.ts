@@ -274,7 +274,12 @@ function selection<A extends readonly unknown[]>(
   given: ((...args: A) => unknown) | undefined,
 ): Selection | undefined {
   const select = synchronous(option, given, 'a function of the arguments')
-  return select && ((args) => unrejected(select(...(args as A))))
+  if (!select) return undefined
+  return (args) => {
+    if (args.length === 0 && select.length > 0)
+      throw configInvalid(option, 'takes an argument, and the call has none. With withIdempotency write () => event.id.')
+    return unrejected(select(...(args as A)))
+  }
 }
 
 function untilOf(until: Date | undefined): number {

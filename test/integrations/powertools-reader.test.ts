@@ -298,6 +298,11 @@ describe('the reader’s options', () => {
     await expect(powertoolsReader(usable).find(args, {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })
   })
 
+  test('a "payload" that takes an argument is refused where there is none: no old record would be found', async () => {
+    const reader = powertoolsReader({ ...usable, payload: (event?: { id: string }) => event?.id })
+    await expect(reader.find([], {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })
+  })
+
   test('an "until" that has passed is told at once: what the old table has may run again', () => {
     const warned = vi.spyOn(process, 'emitWarning').mockReturnValue(undefined)
     powertoolsReader({ ...usable, until: new Date(Date.now() + 60_000) })
