@@ -93,7 +93,7 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
     const databases = members.filter(
       (member) => member.kind === 'sqlite' || member.kind === 'postgres' || member.kind === 'redis',
     )
-    if (members.length > 0 && databases.length === members.length && !urls.some((url) => url.endsWith(',')))
+    if (members.length > 0 && databases.length === members.length && !urls.some((url) => /[,;]$/.test(url)))
       return { kind: 'quorum', name: `quorum of ${databases.map(({ name }) => name).join(', ')}`, members: databases, keepMs }
     throw invalid('must have databases in its quorum, and spaces between them: "quorum: postgres://… postgres://… redis://…".')
   },
