@@ -67,7 +67,7 @@ export const takesBatches = (client: PostgresClient): boolean =>
  */
 export const hidesTransactions = (client: PostgresClient): boolean =>
   ('pipeline' in client && client.pipeline === true) ||
-  (isPool(client) && client.options?.pipeline === true) ||
+  (isPool(client) && Boolean(client.options?.pipeline)) ||
   !(
     isPool(client) ||
     takesBatches(client) ||

@@ -293,9 +293,9 @@ else
       await expect(written.finally(() => connection.release(true))).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
     })
 
-    test('V1 nor does that of a pool that pipelines', async () => {
+    test.each([true, 'true'])('V1 nor does that of a pool with pipeline: %j', async (pipeline) => {
       const { name } = await open()
-      const own = new pg.Pool({ connectionString: serverUrl('postgres'), max: 1, pipeline: true })
+      const own = new pg.Pool({ connectionString: serverUrl('postgres'), max: 1, pipeline: pipeline as boolean })
       const client = await own.connect()
       await client.query('BEGIN')
       const query = client.query.bind(client)
