@@ -38,7 +38,7 @@ export const identityMissing = (file: string): MemberFailure =>
 export const restoreUnfinished = (): MemberFailure =>
   new MemberFailure(
     'RESTORE_UNFINISHED',
-    'A backup was being restored into this folder, and that did not finish. Restore it again.',
+    'A restore or a recovery of this folder did not finish. Run the same command again: alonce restore, or alonce recover.',
   )
 
 export const clusterExists = (clusterId: string): MemberFailure =>
