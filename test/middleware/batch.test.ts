@@ -97,6 +97,17 @@ describe('what comes in', () => {
     },
   )
 
+  test.each([
+    ['aws:kinesis', idempotentBatch],
+    ['aws:dynamodb', idempotentKinesisBatch],
+    ['aws:sqs', idempotentDynamoDBBatch],
+  ])('I31 records of %s are refused by another source’s handler: they would run out of order', async (eventSource, batch) => {
+    const handle = vi.fn()
+    const handler = (batch as typeof idempotentBatch)(handle, { ...once(), key: () => 'p1' })
+    await expect(handler({ Records: [{ eventSource } as never] }, context)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+    expect(handle).not.toHaveBeenCalled()
+  })
+
   test('a standard queue’s message group (fair queues) is no order: its messages do not stop after a failure', async () => {
     const fair = ['bad', 'good'].map((id) => {
       const record = message(id)

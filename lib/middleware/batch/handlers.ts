@@ -52,6 +52,7 @@ export function idempotentBatch<R extends SqsRecord = SqsRecord, C extends Lambd
 }
 
 const sqs: Source<SqsRecord> = {
+  name: 'aws:sqs',
   identifier: ({ messageId }) => messageId,
   // Messages of a standard queue may have a group as well (fair queues), and no order: only FIFO numbers them.
   group: ({ attributes, eventSourceARN }) =>
@@ -132,12 +133,14 @@ function streamHandler<R, C extends LambdaContext>(
 const byNumber = (a: string, b: string): number => (a.padStart(b.length, '0') < b.padStart(a.length, '0') ? -1 : 1)
 
 const kinesis: Source<KinesisRecord> = {
+  name: 'aws:kinesis',
   identifier: (record) => record.kinesis?.sequenceNumber,
   group: (record) => record.kinesis?.partitionKey,
   isRetry: () => false,
 }
 
 const dynamodb: Source<DynamoDBStreamRecord> = {
+  name: 'aws:dynamodb',
   identifier: (record) => record.dynamodb?.SequenceNumber,
   group: (record) =>
     record.dynamodb?.Keys &&

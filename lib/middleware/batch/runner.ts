@@ -18,6 +18,8 @@ export interface BatchResponse {
 
 /** What a queue or stream says of its records. Records come from outside: each answer may be missing. */
 export interface Source<R> {
+  /** The `eventSource` of its records. */
+  readonly name: string
   /** The name under which a record is returned as failed. */
   identifier(record: R): string | undefined
   /** Records of one group run in order; `undefined`: alone. */
@@ -38,7 +40,7 @@ export async function runBatch<R, C extends LambdaContext>(
   event: { readonly Records: readonly R[] },
   context: C,
 ): Promise<readonly RecordFailure<R>[]> {
-  const records = recordsOf(event)
+  const records = recordsOf(event, batch.source.name)
   checkCall(event, context)
   const { plan, concurrency, minRemainingMs } = batch.settings
   const { clock } = plan.store.runtime
@@ -57,14 +59,16 @@ export async function runBatch<R, C extends LambdaContext>(
   return failures
 }
 
-/** These have `Records` too, but take any answer for success. */
-const isNotification = (record?: { readonly eventSource?: string; readonly EventSource?: string }): boolean =>
-  /^aws:(sns|s3|ses)$/.test(record?.eventSource ?? record?.EventSource ?? '')
+/** SNS, S3 and SES have `Records` too, but take any answer for success. Another queue or stream has another order. */
+function isForeign(record: unknown, own: string): boolean {
+  const { eventSource, EventSource } = Object(record)
+  const named = eventSource ?? EventSource
+  return named !== own && /^aws:(sns|s3|ses|sqs|kinesis|dynamodb)$/.test(named)
+}
 
-function recordsOf<R>(event: { readonly Records: readonly R[] }): readonly R[] {
-  if (Array.isArray(event?.Records) && !event.Records.some(isNotification)) return event.Records
-  const message =
-    'The event has no Records that can be returned as failed: a batch handler belongs behind a queue or a stream, and gets its events as they are.'
+function recordsOf<R>(event: { readonly Records: readonly R[] }, own: string): readonly R[] {
+  if (Array.isArray(event?.Records) && !event.Records.some((record) => isForeign(record, own))) return event.Records
+  const message = `The event has no Records of ${own}: a batch handler belongs behind its own kind of queue or stream, and gets its events as they are.`
   throw new AlonceError('CONFIG_INVALID', message, { option: 'event' })
 }
 
