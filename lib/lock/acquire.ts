@@ -1,4 +1,4 @@
-import { AlonceError } from '../errors.ts'
+import { AlonceError, configInvalid } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { heldByCaller, isOwnGrant, type Lock, ownLock } from './lock.ts'
 import { type AcquireOptions, type ApiFunction, lockSettings, type TryAcquireOptions } from './options.ts'
@@ -17,8 +17,9 @@ import type { HeldByOther } from './waiting.ts'
  * await using lock = await acquireLock({ store, key: ['account', 7] })
  * await settle({ fence: lock.fence, signal: lock.signal })
  */
-export async function acquireLock(options: AcquireOptions): Promise<Lock> {
-  const requests = requestsOf(options, 'acquireLock')
+export function acquireLock(options: AcquireOptions): Promise<Lock>
+export async function acquireLock(options: AcquireOptions, fn?: unknown): Promise<Lock> {
+  const requests = requestsOf(options, 'acquireLock', fn)
   const own = ownLock(requests, options.context)
   if (own) throw heldByCaller(own)
   const around = leasesAround(options.context)
@@ -37,15 +38,18 @@ export async function acquireLock(options: AcquireOptions): Promise<Lock> {
  *
  * @throws as {@link acquireLock}, but for `LOCK_HELD` and `HELD_BY_CALLER`
  */
-export async function tryAcquireLock(options: TryAcquireOptions): Promise<Lock | undefined> {
-  const [first, ...others] = requestsOf(options, 'tryAcquireLock')
+export function tryAcquireLock(options: TryAcquireOptions): Promise<Lock | undefined>
+export async function tryAcquireLock(options: TryAcquireOptions, fn?: unknown): Promise<Lock | undefined> {
+  const [first, ...others] = requestsOf(options, 'tryAcquireLock', fn)
   const outcome = await acquireAll([atOnce(first), ...others.map(atOnce)])
   return outcome.lock
 }
 
 const atOnce = (request: LockRequest): LockRequest => ({ ...request, waitMs: 0 })
 
-function requestsOf(options: AcquireOptions, entrance: ApiFunction): readonly [LockRequest, ...LockRequest[]] {
+function requestsOf(options: AcquireOptions, entrance: ApiFunction, fn: unknown): readonly [LockRequest, ...LockRequest[]] {
+  // Other libraries take the work here.
+  if (typeof fn === 'function') throw configInvalid('fn', 'would never run. Use withLock.')
   const settings = lockSettings(options, entrance)
   return lockRequests(settings, typeof settings.key === 'function' ? settings.key() : settings.key, options.context)
 }

@@ -61,6 +61,12 @@ describe('a wrong option is named by CONFIG_INVALID', () => {
     expect(error).toMatchObject({ code: 'CONFIG_INVALID', option, message: expect.stringContaining(`"${option}"`) })
   })
 
+  test.each([acquireLock, tryAcquireLock])('%o refuses a function, which would never run, and takes no lock', async (acquire) => {
+    // @ts-expect-error as other libraries take it
+    await expect(acquire({ store, key: 'habit' }, () => 'work')).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
+    expect(await withLock({ store, key: 'habit', waitMs: 0 }, () => 'free')).toBe('free')
+  })
+
   test('makeLocked refuses at once, not at the first call', () => {
     expect(() => makeLocked(() => 1, { store, key: 'k', leaseMs: -5 })).toThrow(expect.objectContaining({ option: 'leaseMs' }))
     // @ts-expect-error one context for all calls
