@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 import { createRequire } from 'node:module'
 import { homedir, hostname, userInfo } from 'node:os'
-import { join } from 'node:path'
+import { isAbsolute, join } from 'node:path'
 import { createInterface } from 'node:readline/promises'
 import { type CliHost, STATUS } from './host.ts'
 import { alonce } from './program.ts'
@@ -9,6 +9,8 @@ import { alonce } from './program.ts'
 /** The command `alonce`. Only this file of the library uses the process's environment, streams and signals. */
 const { stdin, stdout, stderr } = process
 const manifest = createRequire(import.meta.url)('alonce/package.json') as { version: string }
+/** A relative one does not count (XDG Base Directory Specification): each working folder would have locks of its own. */
+const stateHome = process.env['XDG_STATE_HOME'] ?? ''
 
 const host: CliHost = {
   env: process.env,
@@ -22,7 +24,7 @@ const host: CliHost = {
   ask: stdin.isTTY && stderr.isTTY ? ask : undefined,
   user: `${userName()}@${hostname()}`,
   label: `${hostname()} pid ${process.pid}`,
-  stateFolder: join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local/state'), 'alonce'),
+  stateFolder: join(isAbsolute(stateHome) ? stateHome : join(homedir(), '.local/state'), 'alonce'),
   versions: { alonce: manifest.version, node: process.versions.node },
   onSignals: (signals, action) => {
     const listen = (signal: NodeJS.Signals): void => action(signal as (typeof signals)[number])

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
@@ -398,6 +398,14 @@ describe('doctor finds what is wrong', () => {
       'quorum.majority': { severity: 'error' },
     })
   })
+})
+
+test('V1 a relative XDG_STATE_HOME is ignored, as its specification says: jobs in two folders would have two locks', async () => {
+  const home = mkdtempSync(join(folder, 'home-'))
+  const env = { HOME: home, XDG_STATE_HOME: 'relative' }
+  const job = [await program(), 'run', 'report', '--', process.execPath, '--version']
+  expect(spawnSync(process.execPath, job, { cwd: home, env }).status).toBe(0)
+  expect(readdirSync(home)).toEqual(['.local'])
 })
 
 // Needs /dev/full.
