@@ -20,6 +20,7 @@ export function folderError(data: string, cause: unknown): AlonceError {
   if (code === 'LOG_IN_USE')
     return unavailable(`Another server is running with ${data}. Stop it, or choose another folder with "data".`)
   if (code === 'LOG_FULL' || code === 'ENOSPC') return unavailable(`No room in ${data}. Make room, and start again.`)
+  if (code === 'EIO') return unavailable(`The disk of ${data} failed (EIO). Check the disk, and start again.`)
   if (/^E[A-Z]+$/.test(code))
     return configInvalid('data', `is ${data}, which is no folder that this user can write to (${code}).`)
   const message = `${data}: ${cause instanceof Error ? cause.message : String(cause)}`

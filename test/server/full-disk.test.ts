@@ -1,11 +1,12 @@
-import { expect, test, vi } from 'vitest'
+import { constants } from 'node:os'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import type { Disk, DiskFile } from '../../lib/raft/log/disk.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { ServerEvent } from '../../lib/server/index.ts'
 import { embedded, newFolder } from './running.ts'
 
 /** Real files, whose writes fail on demand: only root can mount a disk that is small. */
-const fault = vi.hoisted(() => ({ code: undefined as string | undefined, until: Promise.resolve() }))
+const fault = vi.hoisted(() => ({ code: undefined as string | undefined, errno: 0, until: Promise.resolve() }))
 
 vi.mock('../../lib/raft/log/disk.ts', async (original) => {
   const real = await original<typeof import('../../lib/raft/log/disk.ts')>()
@@ -29,11 +30,15 @@ vi.mock('../../lib/raft/log/disk.ts', async (original) => {
 
 const acquire = (name: string) => ({ type: 'lock.acquire', key: lockKey(name), owner: 'a', leaseMs: 600_000 }) as const
 
-test('R10 a full disk: the sentence, reads go on, and writes continue by themselves', async () => {
+test.each([
+  ['disk', { code: 'ENOSPC', errno: -constants.errno.ENOSPC }],
+  ['quota', { code: `Unknown system error -${constants.errno.EDQUOT}`, errno: -constants.errno.EDQUOT }],
+])('R10 a full %s: the sentence, reads go on, and writes continue by themselves', async (_, asNodeSaysIt) => {
+  onTestFinished(() => void Object.assign(fault, { code: undefined, errno: 0 }))
   const events: ServerEvent[] = []
   const { store, address } = await embedded({ onEvent: (event) => events.push(event) })
   await store.execute(acquire('before'))
-  fault.code = 'ENOSPC'
+  Object.assign(fault, asNodeSaysIt)
   const waiting = store.execute(acquire('during'))
   await expect
     .poll(() => events)

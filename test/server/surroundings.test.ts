@@ -2,7 +2,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { leaderFirst, member, pay, statusOf, three } from './cluster.ts'
-import { alonce, killed, patientStore } from './running.ts'
+import { alonce, killed, newFolder, patientStore } from './running.ts'
 
 const preloading = (code: string) => ({ NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(code)}` })
 
@@ -15,6 +15,12 @@ const SMALL_DISK = preloading(`
     if (!existsSync(process.argv[process.argv.indexOf('--data') + 1] + '/full')) return write.apply(this, given)
     throw Object.assign(new Error('planted'), { code: 'ENOSPC' })
   }`)
+
+const FAILING_SYNC = preloading(`
+  import { promises } from 'node:fs'
+  const handle = await promises.open(process.execPath)
+  Object.getPrototypeOf(handle).sync = () => Promise.reject(Object.assign(new Error('planted'), { code: 'EIO' }))
+  await handle.close()`)
 
 const NEXT_RELEASE = preloading(`
   import { registerHooks } from 'node:module'
@@ -32,6 +38,11 @@ test('R10 the leader’s disk is full: it says where writes go, and catches up b
   rmSync(join(full.data, 'full'))
   await full.running.prints(/There is room in .* again/)
   await expect.poll(() => statusOf(full)).toMatchObject({ status: 'ready', records: 1 })
+})
+
+test('a disk that fails at the start is no wrong option: after status 2 the supervisor would not try again', async () => {
+  const ended = await alonce(['serve', '--data', join(newFolder(), 'new'), '--listen', '127.0.0.1:0'], FAILING_SYNC)
+  expect(ended).toMatchObject({ status: 1, err: expect.stringMatching(/The disk .*failed.*EIO/) })
 })
 
 test('a release that is too old stops and says so; the newer one goes on with its folder', async () => {

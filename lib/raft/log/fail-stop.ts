@@ -1,3 +1,4 @@
+import { constants } from 'node:os'
 import type { Disk, DiskFile } from './disk.ts'
 import { LogFailure, type Shortage } from './failure.ts'
 
@@ -61,6 +62,8 @@ export function failStop(disk: Disk): Disk {
 
 /** The operating system's code of a failure: `EIO`, `ENOSPC`, … */
 function codeOf(error: unknown): string | undefined {
-  const code = (error as { readonly code?: unknown } | undefined)?.code
+  const { code, errno } = Object(error)
+  // Node has no name for this one.
+  if (errno === -constants.errno.EDQUOT) return 'EDQUOT'
   return typeof code === 'string' ? code : undefined
 }
