@@ -1,4 +1,4 @@
-import { acquireLock, withIdempotency, withLock } from 'alonce'
+import { acquireLock, type Lock, withIdempotency, withLock } from 'alonce'
 import { postgresRows } from 'alonce/postgres'
 import { quorumStore } from 'alonce/quorum'
 import { redisRows } from 'alonce/redis'
@@ -108,4 +108,59 @@ test('I33 a quorum’s key on which others always come first is no outage; a sil
   expect(await charge()).toBe('STORE_UNAVAILABLE')
   isAway = true
   expect(await charge()).toBe('ran')
+})
+
+/** One process whose requests take `tripMs` there and back, and for ten seconds a hundred calls a second from beside the database. */
+function busyKey(tripMs: number, others: { fair: true; waitMs: number } | { mode: 'shared' }, work: (lock: Lock) => unknown) {
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  const runtime = world.client()
+  async function over<A>(ask: () => Promise<A>): Promise<A> {
+    await sleep(runtime.timer, tripMs / 2)
+    const answer = await ask()
+    await sleep(runtime.timer, tripMs / 2)
+    return answer
+  }
+  const distant: Rows = {
+    name: 'rows',
+    load: (key) => over(() => rows.load(key)),
+    swap: (...swap) => over(() => rows.swap(...swap)),
+  }
+  const lock = { key: 'k', leaseMs: 6000, onEvent: () => undefined }
+  const beside = { ...lock, store: rowStore(rows, { runtime }), ...others }
+  const pause = (ms: number): Promise<void> => sleep(runtime.timer, ms)
+  async function crowd(): Promise<void> {
+    for (let calls = 0; calls < 1000; calls++) {
+      withLock(beside, (held) => Promise.all([work(held), pause(50)])).catch(() => undefined)
+      await pause(10)
+    }
+  }
+  return { world, pause, crowd, own: { ...lock, store: rowStore(distant, { runtime }) } }
+}
+
+test.each([
+  [2, ['done', 'another']],
+  [70, ['LEASE_EXPIRED', 'another', 'done']],
+])('V1 %i ms from a key that others keep changing, a holder keeps its lock or is told in time: %j', async (tripMs, order) => {
+  const seen = new Set<string>()
+  const { world, pause, crowd, own } = busyKey(tripMs, { fair: true, waitMs: 500 }, () => seen.add('another'))
+  const holding = withLock({ ...own, fair: true }, async ({ signal }) => {
+    signal.onabort = () => seen.add(signal.reason.code)
+    void crowd()
+    await pause(8000)
+    signal.onabort = null
+    seen.add('done')
+  })
+  await world.run(Promise.allSettled([holding, pause(11_000)]))
+  expect([...seen]).toEqual(order)
+})
+
+test.each([
+  [2, 'written'],
+  [70, 'LOCK_HELD'],
+])('a writer %i ms from a key that readers keep changing: %s', async (tripMs, outcome) => {
+  const { world, pause, crowd, own } = busyKey(tripMs, { mode: 'shared' }, () => undefined)
+  void crowd()
+  const writing = pause(100).then(() => withLock({ ...own, waitMs: 5000 }, () => 'written').catch(({ code }) => code))
+  expect(await world.run(writing)).toBe(outcome)
 })
