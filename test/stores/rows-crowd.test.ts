@@ -4,7 +4,7 @@ import { quorumStore } from 'alonce/quorum'
 import { redisRows } from 'alonce/redis'
 import { type Rows, rowStore } from 'alonce/rows'
 import { expect, test } from 'vitest'
-import { sleep } from '../../lib/runtime.ts'
+import { type Runtime, sleep } from '../../lib/runtime.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
@@ -24,6 +24,17 @@ function setUp(ms: number) {
     swap: (...swap) => served().then(() => rows.swap(...swap)),
   }
   return { world, options: { store: rowStore(pooled, { runtime }), operation: 'charge', onEvent: () => undefined } }
+}
+
+/** Each request takes `tripMs` there and back, however many are under way. */
+function distant(rows: Rows, { timer }: Runtime, tripMs: number): Rows {
+  async function over<A>(ask: () => Promise<A>): Promise<A> {
+    await sleep(timer, tripMs / 2)
+    const answer = await ask()
+    await sleep(timer, tripMs / 2)
+    return answer
+  }
+  return { name: 'rows', load: (key) => over(() => rows.load(key)), swap: (...swap) => over(() => rows.swap(...swap)) }
 }
 
 test('I55 1,200 calls at once: time in line for a connection is no outage, and nobody runs unprotected', async () => {
@@ -79,6 +90,25 @@ test('I55 nor is a line that is full of callers of such a row, for them or for o
   expect(ran).toEqual({ holders: 0, charges: 1 })
 })
 
+test.each([
+  [300, 20, { mode: 'shared' }],
+  [200, 10, { limit: 50 }],
+] as const)(
+  '%i calls at once, %i ms for a request, %j: all take their turns, and none stays a holder',
+  async (count, ms, share) => {
+    const world = new World()
+    const runtime = world.client()
+    const store = rowStore(distant(new MemoryRows(() => world.now), runtime, ms), { runtime })
+    const lock = { store, key: 'k', onEvent: () => undefined }
+    const work = () => sleep(runtime.timer, 500)
+    const calls = Array.from({ length: count }, () =>
+      withLock({ ...lock, ...share, waitMs: 30_000 }, work).catch(({ code }) => code),
+    )
+    expect(new Set(await world.run(Promise.all(calls)))).toEqual(new Set([undefined]))
+    expect(await world.run(withLock({ ...lock, waitMs: 0 }, () => 'free'))).toBe('free')
+  },
+)
+
 const UNPROTECTED = { operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
 
 test.each(['postgres', 'redis'])('I33 a large row of %s that fills the line is no outage, for a minute', async (name) => {
@@ -115,17 +145,6 @@ function busyKey(tripMs: number, others: { fair: true; waitMs: number } | { mode
   const world = new World()
   const rows = new MemoryRows(() => world.now)
   const runtime = world.client()
-  async function over<A>(ask: () => Promise<A>): Promise<A> {
-    await sleep(runtime.timer, tripMs / 2)
-    const answer = await ask()
-    await sleep(runtime.timer, tripMs / 2)
-    return answer
-  }
-  const distant: Rows = {
-    name: 'rows',
-    load: (key) => over(() => rows.load(key)),
-    swap: (...swap) => over(() => rows.swap(...swap)),
-  }
   const lock = { key: 'k', leaseMs: 6000, onEvent: () => undefined }
   const beside = { ...lock, store: rowStore(rows, { runtime }), ...others }
   const pause = (ms: number): Promise<void> => sleep(runtime.timer, ms)
@@ -135,7 +154,7 @@ function busyKey(tripMs: number, others: { fair: true; waitMs: number } | { mode
       await pause(10)
     }
   }
-  return { world, pause, crowd, own: { ...lock, store: rowStore(distant, { runtime }) } }
+  return { world, pause, crowd, own: { ...lock, store: rowStore(distant(rows, runtime, tripMs), { runtime }) } }
 }
 
 test.each([
