@@ -1,6 +1,36 @@
 import { configInvalid } from '../errors.ts'
 import type { Fence } from '../records/record.ts'
-import type { Values } from '../stores/transaction.ts'
+import type { GuardItem, Values } from '../stores/transaction.ts'
+
+/** The two ways to call `lock.guard`. */
+export interface Guard {
+  /**
+   * An item for a DynamoDB transaction of your own: it is cancelled, whole, once another has taken the lock over. That the
+   * lease has ended does not cancel it while nobody has. It names the owner: keep it out of logs.
+   *
+   * @throws LeaseEndedError when the lock is over; AlonceError `CONFIG_INVALID` where the store is not DynamoDB
+   *
+   * @example
+   * await client.send(new TransactWriteCommand({ TransactItems: [lock.guard(), { Put: { TableName, Item } }] }))
+   */
+  (): GuardItem
+  /**
+   * The same in a transaction that you have opened in the store's own PostgreSQL; `within` is its client. Call it first. Nobody takes
+   * the lock over until the transaction has ended, and no renewal gets through either: keep it below a tenth of the lease.
+   *
+   * @throws LeaseEndedError when another has taken the lock over: the transaction can't be committed then. AlonceError `CONFIG_INVALID`;
+   * and what the client throws, as it is
+   *
+   * @example
+   * await sql.begin(async (transaction) => {
+   *   await lock.guard({ within: transaction })
+   *   await transaction`update accounts set …`
+   * })
+   */
+  (options: { readonly within: object }): Promise<void>
+  /** Never there. It makes the compiler refuse a `guard` without its call as an item: lib-dynamodb would drop it, and write unguarded. */
+  readonly ConditionCheck?: 'call it: lock.guard()'
+}
 
 /** The input of lib-dynamodb's `PutCommand` or `UpdateCommand`, or of their like in a transaction. */
 export interface FencedWrite {
@@ -26,6 +56,8 @@ export type Fenced<W extends FencedWrite> = W & {
 }
 
 const MAX_ATTRIBUTE_BYTES = 255
+/** The compiler does not look for other names in a generic's argument, and the SDK drops them: a misspelt condition would be none. */
+const MEMBERS = /^(TableName|Item|Key|(Update|Condition)Expression|ExpressionAttribute(Name|Value)s|Return\w+)$/
 
 /**
  * The same write, that succeeds only if no larger fence has written the item, and leaves its own there. What the caller's
@@ -42,6 +74,8 @@ export function fenced<W extends FencedWrite>(write: W, fence: Fence, options: F
   if ((Item === undefined) === (Key === undefined)) {
     throw configInvalid('write', 'must be the input of a Put (with "Item") or of an Update (with "Key").')
   }
+  const unknown = Object.keys(write).find((member) => !MEMBERS.test(member))
+  if (unknown) throw configInvalid(unknown, 'is no part of a Put or an Update. Check its spelling.')
   const name = unused('#alonceFence', ExpressionAttributeNames)
   const value = unused(':alonceFence', ExpressionAttributeValues)
   const written = unused(':alonceFenceIsNotForDeletes', ExpressionAttributeValues)

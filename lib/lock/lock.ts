@@ -9,8 +9,7 @@ import type { Fence, Holder } from '../records/record.ts'
 import { sleep } from '../runtime.ts'
 import { lateResultsOf } from '../stores/late-results.ts'
 import type { Store } from '../stores/store.ts'
-import type { GuardItem } from '../stores/transaction.ts'
-import { type Fenced, type FencedOptions, type FencedWrite, fenced } from './fenced.ts'
+import { type Fenced, type FencedOptions, type FencedWrite, fenced, type Guard } from './fenced.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
 import type { Steps } from './steps.ts'
 
@@ -47,30 +46,8 @@ export interface Lock extends AsyncDisposable, Disposable {
    * can't undo a success. After the event `release-failed`, the lock is free at the lease's end, or when another call gets through.
    */
   release(): Promise<void>
-  /**
-   * An item for a DynamoDB transaction of your own: it is cancelled, whole, once another has taken the lock over. That the
-   * lease has ended does not cancel it while nobody has. It names the owner: keep it out of logs.
-   *
-   * @throws LeaseEndedError when the lock is over; AlonceError `CONFIG_INVALID` where the store is not DynamoDB
-   *
-   * @example
-   * await client.send(new TransactWriteCommand({ TransactItems: [lock.guard(), { Put: { TableName, Item } }] }))
-   */
-  guard(): GuardItem
-  /**
-   * The same in a transaction that you have opened in the store's own PostgreSQL; `within` is its client. Call it first. Nobody takes
-   * the lock over until the transaction has ended, and no renewal gets through either: keep it below a tenth of the lease.
-   *
-   * @throws LeaseEndedError when another has taken the lock over: the transaction can't be committed then. AlonceError `CONFIG_INVALID`;
-   * and what the client throws, as it is
-   *
-   * @example
-   * await sql.begin(async (transaction) => {
-   *   await lock.guard({ within: transaction })
-   *   await transaction`update accounts set …`
-   * })
-   */
-  guard(options: { readonly within: object }): Promise<void>
+  /** Cancels a transaction of your own once another has taken the lock over: `guard()` on DynamoDB, `guard({ within })` on PostgreSQL. */
+  readonly guard: Guard
   /**
    * The input of a lib-dynamodb `Put` or `Update`, so that it is refused once a larger fence has written the item. Works with
    * a lock of any store.
@@ -200,7 +177,7 @@ export class LeasedLock implements HeldLock {
     const { store, key } = this.#request
     if (store.transactions) return store.transactions.guard(key, this.#grant)
     throw this.#unable()
-  }) as Lock['guard']
+  }) as Guard
 
   readonly fenced = <W extends FencedWrite>(write: W, options?: FencedOptions): Fenced<W> => fenced(write, this.fence, options)
 

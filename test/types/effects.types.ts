@@ -16,6 +16,8 @@ export const given = new UpdateCommand(lock.fenced(input, { attribute: 'settledB
 export const together = new TransactWriteCommand({
   TransactItems: [lock.guard(), { Put: lock.fenced({ TableName: 't', Item: { id: 'a' } }) }],
 })
+// @ts-expect-error lib-dynamodb would drop the function, and write without a guard
+export const uncalled = new TransactWriteCommand({ TransactItems: [lock.guard] })
 // The caller's own type stays.
 export const item: { id: string } = lock.fenced({ TableName: 't', Item: { id: 'a' } }).Item
 
