@@ -1,5 +1,5 @@
 import { mkdirSync } from 'node:fs'
-import { join } from 'node:path'
+import { isAbsolute, join } from 'node:path'
 import { type AlonceError, isAlonceError } from '../errors.ts'
 import { LeaseEndedError } from '../lease/ended.ts'
 import { acquireLock } from '../lock/acquire.ts'
@@ -42,6 +42,7 @@ export async function run(session: Session, job: Job): Promise<number> {
 /** Where nothing names a store, the lock still keeps the jobs of this machine apart. @returns a URL */
 function ownFile(session: Session): string {
   const { stateFolder } = session.host
+  if (!isAbsolute(stateFolder)) throw new UsageError('No store is named, and HOME is no absolute path. Set ALONCE_URL, or HOME.')
   mkdirSync(stateFolder, { recursive: true })
   const url = `sqlite:${join(stateFolder, 'alonce.db').replace(/[%?]/g, encodeURIComponent)}`
   session.note(`No store is named, so this lock counts for your jobs on this machine only. It is in ${url} (set ALONCE_URL).`)

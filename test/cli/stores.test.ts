@@ -408,6 +408,14 @@ test('V1 a relative XDG_STATE_HOME is ignored, as its specification says: jobs i
   expect(readdirSync(home)).toEqual(['.local'])
 })
 
+test('V1 without a home, and without a store, a job is refused: its lock would be in its working folder', async () => {
+  const cwd = mkdtempSync(join(folder, 'home-'))
+  const job = [await program(), 'run', 'report', '--', process.execPath, '--version']
+  const ended = spawnSync(process.execPath, job, { cwd, env: { HOME: '' }, encoding: 'utf8' })
+  expect(ended).toMatchObject({ status: 2, stdout: '', stderr: expect.stringContaining('Set ALONCE_URL') })
+  expect(readdirSync(cwd)).toEqual([])
+})
+
 // Needs /dev/full.
 test.skipIf(!existsSync('/dev/full'))(
   'output that can’t be written is a failure: a monitor would see no stuck operation',
