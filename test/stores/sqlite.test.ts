@@ -5,8 +5,10 @@ import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { afterAll, describe, expect, test } from 'vitest'
 import { AlonceError, withIdempotency } from '../../lib/index.ts'
+import { lockKey } from '../../lib/records/key.ts'
+import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
-import { type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
+import { type SqliteRows, type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
 import { FileRows } from '../../lib/stores/sqlite-rows.ts'
 import { EVER } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
@@ -25,6 +27,26 @@ test('an operation that is done is done after a restart, too', async () => {
   }
   expect(await charge()).toBe(await charge())
 })
+
+test.each(['a file', 'a quorum of files'])(
+  'V1 a loop of calls on %s lets the event loop turn: no lease would be renewed',
+  async (kind) => {
+    const files = [1, 2, 3].map((index) => sqliteRows({ path: join(folder, `${kind} ${index}.db`) }))
+    const store = kind === 'a file' ? rowStore(files[0] as SqliteRows) : quorumStore(files)
+    const turnsDuring = async (work: () => Promise<unknown>): Promise<boolean> => {
+      let hasTurned = false
+      setImmediate(() => {
+        hasTurned = true
+      })
+      await work()
+      return hasTurned
+    }
+    const pay = () => withIdempotency({ store, operation: 'import', key: 1 }, async () => 'done')
+    const read = () => store.read(lockKey('k'))
+    expect([await turnsDuring(pay), await turnsDuring(pay), await turnsDuring(read)]).toEqual([true, true, true])
+    for (const file of files) file.close()
+  },
+)
 
 test('I33 a file that another’s transaction has locked is no outage: a duplicate does not run unprotected', async () => {
   const world = new World()

@@ -90,6 +90,7 @@ function watched(member: Rows): Rows {
   return {
     name: member.name,
     maxBodyBytes: member.maxBodyBytes,
+    isSynchronous: member.isSynchronous,
     load: (key) => member.load(key).catch(tell),
     swap: (...swap) => member.swap(...swap).catch(tell),
     purge: async (most) => member.purge?.(most) ?? 0,
@@ -134,6 +135,7 @@ export class QuorumRows implements Rows {
   readonly name: string
   readonly maxBodyBytes: number
   readonly maxRetainMs: number
+  readonly isSynchronous: boolean
   readonly #quorum: Quorum & { readonly clock: MajorityClock }
   /** Who changed a key last may do so again in one round trip. */
   readonly #proposers = new Map<string, Proposer>()
@@ -142,6 +144,7 @@ export class QuorumRows implements Rows {
     const majority = Math.floor(members.length / 2) + 1
     const sizes = members.map(({ maxBodyBytes = Number.POSITIVE_INFINITY }) => maxBodyBytes).sort((a, b) => b - a)
     this.name = `quorum of ${members.map(({ name }) => name).join(', ')}`
+    this.isSynchronous = members.filter(({ isSynchronous }) => isSynchronous).length >= majority
     // What a majority can hold, and get within a round: what one member has accepted, every later round must take to the others first.
     const carried = LARGE_BODY + options.requestTimeoutMs * MIN_CHARS_PER_MS
     this.maxBodyBytes = Math.min((sizes[majority - 1] ?? 0) - HEAD_BYTES, carried)

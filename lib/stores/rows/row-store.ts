@@ -2,7 +2,7 @@ import { isAlonceError } from '../../errors.ts'
 import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import type { ClockReading, Interval } from '../../records/time.ts'
-import { backOffMs, type Runtime } from '../../runtime.ts'
+import { backOffMs, type Runtime, systemDefer } from '../../runtime.ts'
 import { type CallOptions, callSettings } from '../call-options.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
@@ -96,7 +96,7 @@ class RowStore implements Store {
 
   async read(key: RecordKey, options: SendOptions = {}): Promise<AlonceRecord | undefined> {
     const call = new RowsCall(this.#connection, options, key)
-    return this.#line.take(call, () => this.#read(key, call))
+    return this.#line.take(call, () => this.#yielding(this.#read(key, call)))
   }
 
   async #read(key: RecordKey, call: RowsCall): Promise<AlonceRecord | undefined> {
@@ -113,9 +113,16 @@ class RowStore implements Store {
     const call = new RowsCall(this.#connection, options, command.key)
     call.isNew = OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered === true)
     const run = (stepAside?: () => void): Promise<Reply> =>
-      this.#turns.take(command.key, call, () => this.#run(command, call, stepAside))
+      this.#yielding(this.#turns.take(command.key, call, () => this.#run(command, call, stepAside)))
     // What has begun goes first: its lease is running.
     return (OPENING.has(command.type) ? this.#line.take(call, run) : run()) as Promise<ReplyTo<C>>
+  }
+
+  /** After the call, where no time-out of its requests runs any more; and before it gives up its place in the line. */
+  #yielding<A>(answer: Promise<A>): Promise<A> {
+    if (!this.#connection.rows.isSynchronous) return answer
+    const turn = (): Promise<void> => new Promise((resolve) => void systemDefer()(resolve))
+    return answer.then(turn, turn).then(() => answer)
   }
 
   async #run(command: Command, call: RowsCall, stepAside?: () => void): Promise<Reply> {

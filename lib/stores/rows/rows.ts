@@ -18,6 +18,8 @@ export interface Rows {
   readonly maxRetainMs?: number | undefined
   /** The client may choose its database by who calls it: what one caller has seen then says nothing to another. */
   readonly followsCaller?: boolean | undefined
+  /** It answers without a turn of the event loop. The store then adds one: in a loop of calls, no lease would be renewed. */
+  readonly isSynchronous?: boolean | undefined
   load(key: string): Promise<Seen>
   /**
    * Writes `next` if the row still has this version (`undefined`: if there is no row), and the database's own clock is not past its
