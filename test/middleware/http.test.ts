@@ -621,6 +621,19 @@ test('H3 a response counts as one where a server has replaced the global class, 
   await expect(pay(post())).rejects.toMatchObject({ option: 'store' })
 })
 
+test.each(['transact', 'complete'] as const)(
+  'H3 a promise of a response is refused by %s: a 402 would be replayed as 200',
+  async (method) => {
+    const declined = Promise.resolve({ statusCode: 402 })
+    const write = {
+      transact: () => currentOperation().transact([], declined),
+      complete: () => currentOperation().complete(declined, { within: {} }),
+    }
+    const pay = httpIdempotency(async (_event: object) => write[method](), options())
+    await expect(pay(httpEvent(sent), context)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: method })
+  },
+)
+
 test('I41 clones live as long as the bodies that they are of: some versions of Node cancel the body with its clone', async () => {
   const clones: WeakRef<object>[] = []
   const watched = <M extends Request | Response>(message: M): M => {

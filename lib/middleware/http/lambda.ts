@@ -1,6 +1,7 @@
 import { STATUS_CODES } from 'node:http'
 import { checkCall, checkOnce, refuseServerResponse } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
+import { isPromise } from '../../events.ts'
 import { canonicalJson } from '../../idempotency/key.ts'
 import { findContext, type LambdaContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
@@ -85,8 +86,8 @@ type Parts = {
 }
 
 const lambdaAnswers = (form: EventForm, { omitted }: HttpSettings): Answers<unknown> => ({
-  // Format 2.0 makes an answer of any value.
-  isAnswer: (value): value is unknown => form === 'http' || isStructured(asSent(value)),
+  // Format 2.0 makes an answer of any value. Of a promise whose `await` was forgotten it would make `200 {}`.
+  isAnswer: (value): value is unknown => (form === 'http' ? !isPromise(value) : isStructured(asSent(value))),
   status: (answer) => {
     const sent = asSent(answer)
     if (isStructured(sent)) return Number(sent.statusCode)
