@@ -2,7 +2,8 @@ import { AlonceError, isAlonceError } from '../errors.ts'
 import { answered, askHook } from '../events.ts'
 import type { LeaseSignal } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
-import type { StoredResult } from '../records/record.ts'
+import { differs } from '../records/operation-rules.ts'
+import type { OnceRecord, StoredResult } from '../records/record.ts'
 import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
 import type { Claim, Details } from './claim.ts'
@@ -133,9 +134,15 @@ export class Attempt {
 
   /** After a completion without an answer: whether the record shows another attempt's result. */
   async #wasReplaced(): Promise<boolean> {
-    const { plan, key } = this.claim.call
-    const record = await plan.store.read(key).catch(() => undefined)
-    return record?.kind === 'once' && record.status === 'completed' && record.owner !== this.claim.owner
+    const record = await this.#completedRecord()
+    return record !== undefined && record.owner !== this.claim.owner
+  }
+
+  /** Not that of another payload, for which the key was used after this attempt's record had expired, or was forgotten. */
+  async #completedRecord(): Promise<OnceRecord | undefined> {
+    const { call } = this.claim
+    const record = await call.plan.store.read(call.key).catch(() => undefined)
+    return record?.kind === 'once' && record.status === 'completed' && !differs(record, call) ? record : undefined
   }
 
   /** Gives the record back, or stores the error, as the policy says. Never throws: throw your own error then. */
@@ -258,8 +265,7 @@ export class Attempt {
    */
   async #successorsOutcome(): Promise<unknown> {
     const { plan, key, report } = this.claim.call
-    const record = await plan.store.read(key).catch(() => undefined)
-    const found = record?.kind === 'once' && record.status === 'completed' ? record.result : undefined
+    const found = (await this.#completedRecord())?.result
     const recalled = found && (await recall(found, plan.codec, key))
     if (recalled) report('replayed', { reason: 'lost', traceparent: found?.traceparent })
     if (recalled?.kind === 'replay') return recalled.value

@@ -131,7 +131,7 @@ function refusal(record: OnceRecord, command: OnceBegin): Replies['once.begin'] 
  * Only two known fingerprints of one version can differ: so the option can be added, dropped or changed while there are records.
  * Before a colon stands the version.
  */
-function differs({ fingerprint: known }: OnceRecord, { fingerprint: given }: OnceBegin): boolean {
+export function differs({ fingerprint: known }: OnceRecord, { fingerprint: given }: Pick<OnceBegin, 'fingerprint'>): boolean {
   return known !== undefined && given !== undefined && known !== given && versionOf(known) === versionOf(given)
 }
 

@@ -1,0 +1,45 @@
+import { expect, test } from 'vitest'
+import { AlonceError, currentOperation, makeIdempotent, type Store } from '../../lib/index.ts'
+import type { RecordKey } from '../../lib/records/record.ts'
+import { sleep } from '../../lib/runtime.ts'
+import { memoryStore } from '../../lib/stores/memory.ts'
+import { World } from '../support/world.ts'
+
+const payOn = (store: Store, during?: () => Promise<void>) =>
+  makeIdempotent(
+    async (cents: number) => {
+      await during?.()
+      return `receipt for ${cents}`
+    },
+    { store, operation: 'pay', key: () => 'cart', fingerprint: (cents) => cents, retainMs: 1000, onEvent: () => undefined },
+  )
+
+test('I3 an attempt that has lost its record does not get the result of another payload', async () => {
+  const store = memoryStore()
+  const slow = payOn(store, async () => {
+    store.delete(currentOperation().key as RecordKey)
+    await payOn(store)(9900)
+  })
+  await expect(slow(100)).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN' })
+})
+
+test('I3 nor does one whose completion got no answer until the key was used anew', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const real = memoryStore({ runtime })
+  const untilMs = world.now + 4000
+  const deaf: Store = {
+    name: 'deaf',
+    runtime,
+    capabilities: real.capabilities,
+    now: (at) => real.now(at),
+    read: (key) => real.read(key),
+    async execute(command, options) {
+      const reply = await real.execute(command, options)
+      if (command.type !== 'once.complete' || world.now > untilMs) return reply
+      throw new AlonceError('STORE_UNAVAILABLE', 'timed out', { maybeApplied: true })
+    },
+  }
+  const calls = [payOn(deaf)(100), sleep(runtime.timer, 2000).then(() => payOn(real)(9900))]
+  expect(await world.run(Promise.all(calls))).toEqual(['receipt for 100', 'receipt for 9900'])
+})
