@@ -63,7 +63,11 @@ function programOf({ out, err, versions }: CliHost, json: boolean, action: Actio
     .configureOutput({
       writeOut: (text) => out.write(text),
       writeErr: (text) => err.write(text),
-      outputError: (text, write) => write(json ? errorLine('USAGE', text.replace(/^error: /, '').trim()) : text),
+      outputError: (said, write) => {
+        // It repeats the arguments that it does not know, and a URL may have a password.
+        const text = said.replace(/:\/\/.*/g, '://…')
+        write(json ? errorLine('USAGE', text.replace(/^error: /, '').trim()) : text)
+      },
     })
     .exitOverride()
   for (const add of [addLs, addGetAndWatch, addInterventions, addRun, addDoctor, addServer, addMembers]) add(program, action)

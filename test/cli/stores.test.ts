@@ -416,6 +416,15 @@ test('V1 without a home, and without a store, a job is refused: its lock would b
   expect(readdirSync(cwd)).toEqual([])
 })
 
+test.each([
+  ['doctor', 'postgres://u:hunter2@db/x'],
+  ['ls', '--url=redis://db?password=hunter2'],
+])('a URL in the wrong place is not printed: %s %s', async (...args) => {
+  const ended = spawnSync(process.execPath, [await program(), ...args], { encoding: 'utf8' })
+  expect(ended).toMatchObject({ status: 2, stderr: expect.stringContaining('://…') })
+  expect(ended.stderr).not.toContain('hunter2')
+})
+
 // Needs /dev/full.
 test.skipIf(!existsSync('/dev/full'))(
   'output that can’t be written is a failure: a monitor would see no stuck operation',
