@@ -95,6 +95,7 @@ describe('keys', () => {
       'a/b/c',
       ['a%2Fb', 'c'],
       7,
+      7n,
       '7',
       '=7',
       true,
