@@ -21,6 +21,8 @@ export class Call {
   resent: boolean
   /** Of the record that it is about. An error names it when the store has refused, so that nobody takes that for an outage. */
   key: string | undefined
+  /** It is of a lock or an operation whose lease is running: in a line, it goes before new work. */
+  hasBegun = false
 
   constructor(runtime: Runtime, totalTimeoutMs: number, options: SendOptions) {
     this.runtime = runtime

@@ -23,6 +23,8 @@ export class Connections {
   #busy = 0
   /** In the order of arrival. Each is called when a socket is free for it. */
   readonly #line = new Set<() => void>()
+  /** The same for what has begun, which goes first: behind new calls, a renewal or a result would come after its lease. */
+  readonly #front = new Set<() => void>()
 
   /** `undefined`: the client does not show its handler, and nobody waits here. */
   constructor(handler: HttpHandler | undefined) {
@@ -36,18 +38,20 @@ export class Connections {
       return true
     }
     const turn = Promise.withResolvers<void>()
-    this.#line.add(turn.resolve)
+    const line = call.hasBegun ? this.#front : this.#line
+    line.add(turn.resolve)
     await call.standInLine(turn.promise)
-    return !this.#line.delete(turn.resolve)
+    return !line.delete(turn.resolve)
   }
 
   give(): void {
-    const [next] = this.#line
+    const line = this.#front.size > 0 ? this.#front : this.#line
+    const [next] = line
     if (!next) {
       this.#busy--
       return
     }
-    this.#line.delete(next)
+    line.delete(next)
     next()
   }
 

@@ -96,6 +96,7 @@ class DynamoDBStore implements Store {
 
   async execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
     const call = this.#call(options)
+    call.hasBegun = command.type !== 'lock.acquire' && command.type !== 'once.begin'
     const seen = this.#clock.isClear(call.at) ? undefined : await this.#learnTime(command.key, call)
     const { key } = command
     const sent = this.#values ? await this.#values.storeSeparately<Command>(command, this.now(call.at).latest, call) : command
@@ -144,6 +145,7 @@ class DynamoDBStore implements Store {
     if (!transactions || !this.#values) throw unknownKind('idempotency')
     const items = await transactions.marshalled(given)
     const call = this.#call(options)
+    call.hasBegun = true
     if (!this.#clock.isClear(call.at)) await this.#learnTime(command.key, call)
     const moment = this.#clock.moment(call.at, options)
     // The time of the first sending, so that the caller's next one has the same bytes.

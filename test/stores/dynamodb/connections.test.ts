@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { DynamoDBClient } from '@aws-sdk/client-dynamodb'
-import { withIdempotency } from 'alonce'
+import { acquireLock, withIdempotency } from 'alonce'
 import { dynamodbStore } from 'alonce/dynamodb'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { lockKey } from '../../../lib/records/key.ts'
@@ -78,6 +78,14 @@ describe.each(clients)('%s', (_name, clientOptions) => {
     const calls = keys.map((key) => withIdempotency({ store, operation: 'charge', key }, () => key))
     expect(await world.run(Promise.all(calls))).toEqual(keys)
     expect(handler.seen.most).toBe(50)
+  })
+
+  test('I55 what has begun goes before new calls, whose line is longer than its lease', async () => {
+    const { world, store } = open(200)
+    const lock = await world.run(acquireLock({ store, key: 'job', leaseMs: 3000, onEvent: () => undefined }))
+    const calls = Array.from({ length: 1200 }, (_, key) => withIdempotency({ store, operation: 'charge', key }, () => key))
+    await world.run(Promise.all(calls))
+    expect(lock.signal.reason).toBeUndefined()
   })
 
   test('I55 a call that has little time leaves the line when it is over, and nothing was sent', async () => {
