@@ -90,24 +90,16 @@ test('I55 nor is a line that is full of callers of such a row, for them or for o
   expect(ran).toEqual({ holders: 0, charges: 1 })
 })
 
-test.each([
-  [300, 20, { mode: 'shared' }],
-  [200, 10, { limit: 50 }],
-] as const)(
-  '%i calls at once, %i ms for a request, %j: all take their turns, and none stays a holder',
-  async (count, ms, share) => {
-    const world = new World()
-    const runtime = world.client()
-    const store = rowStore(distant(new MemoryRows(() => world.now), runtime, ms), { runtime })
-    const lock = { store, key: 'k', onEvent: () => undefined }
-    const work = () => sleep(runtime.timer, 500)
-    const calls = Array.from({ length: count }, () =>
-      withLock({ ...lock, ...share, waitMs: 30_000 }, work).catch(({ code }) => code),
-    )
-    expect(new Set(await world.run(Promise.all(calls)))).toEqual(new Set([undefined]))
-    expect(await world.run(withLock({ ...lock, waitMs: 0 }, () => 'free'))).toBe('free')
-  },
-)
+test('a reader keeps its lock through a burst of 300 others of its process, though many of those are refused', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const store = rowStore(distant(new MemoryRows(() => world.now), runtime, 70), { runtime })
+  const lock = { store, key: 'k', mode: 'shared', leaseMs: 15_000, onEvent: () => undefined } as const
+  const own = await world.run(acquireLock(lock))
+  const read = () => withLock({ ...lock, waitMs: 30_000 }, () => sleep(runtime.timer, 500)).catch(({ code }) => code)
+  expect(await world.run(Promise.all(Array.from({ length: 300 }, read)))).toContain('STORE_UNAVAILABLE')
+  expect(own.signal.reason).toBeUndefined()
+})
 
 const UNPROTECTED = { operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
 

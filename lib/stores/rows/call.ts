@@ -63,19 +63,9 @@ export class RowsCall {
   }
 
   /** Time has passed in which nothing was sent. */
-  goOn(): void {
+  goOn(): this {
     this.#call.readClock()
-  }
-
-  /**
-   * Others of this process have changed the row for `ms`: that time is given back, and whatever follows is no outage.
-   *
-   * @returns whether the caller's own time lasts for another such wait, and for a request after it
-   */
-  keepsWaiting(ms: number): boolean {
-    this.#contendedKey = this.#key
-    this.#call.extend(ms)
-    return this.#call.remainingMs > 2 * ms
+    return this
   }
 
   /** Waits for its turn as long as its time lasts, and gets that time back if the line has moved. @throws AlonceError `STORE_UNAVAILABLE` */

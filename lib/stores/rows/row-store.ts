@@ -113,7 +113,7 @@ class RowStore implements Store {
     const call = new RowsCall(this.#connection, options, command.key)
     call.isNew = OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered === true)
     const run = (stepAside?: () => void): Promise<Reply> =>
-      this.#yielding(this.#turns.take(command.key, call, () => this.#run(command, call, stepAside)))
+      this.#yielding(this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call, stepAside)))
     // What has begun goes first: its lease is running.
     return (OPENING.has(command.type) ? this.#line.take(call, run) : run()) as Promise<ReplyTo<C>>
   }
@@ -136,7 +136,6 @@ class RowStore implements Store {
           const answer = await call.swap(key, known.record?.version, rowOf(record))
           if (answer.applied === true) {
             this.#seen.remember(command, record)
-            this.#turns.noteWrite(key)
             this.#purgeSeldom()
             return reply
           }

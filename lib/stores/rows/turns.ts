@@ -1,63 +1,40 @@
 import type { Timer } from '../../runtime.ts'
-import type { RowsCall } from './call.ts'
 
-/** A request that hangs must not hold up the others, and those that only read are in nobody's way. */
-const MAX_QUIET_MS = 250
-
-interface Queue {
-  last: Promise<unknown> | undefined
-  /** How often those in it have changed the row. */
-  writes: number
-}
+/** A request that hangs must not hold up the others. Longer than a hundred requests in a row take. */
+const MAX_WAIT_MS = 250
 
 /**
  * The callers of one process that want to change the same row take turns: all at once, all but one would be refused and try again. Nothing
- * depends on it, so they wait only while the others do change the row.
+ * depends on it, so nobody waits for long.
  */
 export class Turns {
   readonly #timer: Timer
-  readonly #queues = new Map<string, Queue>()
+  readonly #last = new Map<string, Promise<unknown>>()
 
   constructor(timer: Timer) {
     this.#timer = timer
   }
 
-  async take<T>(key: string, call: RowsCall, work: () => Promise<T>): Promise<T> {
-    const queue = this.#queues.get(key) ?? { last: undefined, writes: 0 }
-    const turn = queue.last === undefined ? work() : this.#after(queue, call).then(work)
-    queue.last = turn
-    this.#queues.set(key, queue)
+  async take<T>(key: string, work: (hasWaited: boolean) => Promise<T>): Promise<T> {
+    const before = this.#last.get(key)
+    const turn = before === undefined ? work(false) : this.#after(before).then(() => work(true))
+    this.#last.set(key, turn)
     try {
       return await turn
     } finally {
-      if (queue.last === turn) this.#queues.delete(key)
+      if (this.#last.get(key) === turn) this.#last.delete(key)
     }
   }
 
-  noteWrite(key: string): void {
-    const queue = this.#queues.get(key)
-    if (queue) queue.writes++
-  }
-
-  async #after(queue: Queue, call: RowsCall): Promise<void> {
-    const { last: before } = queue
-    for (;;) {
-      const { writes } = queue
-      const hasEnded = await this.#endsSoon(before)
-      call.goOn()
-      if (hasEnded || queue.writes === writes || !call.keepsWaiting(MAX_QUIET_MS)) return
-    }
-  }
-
-  /** Whether that turn has ended in time, however it did. */
-  #endsSoon(turn: Promise<unknown> | undefined): Promise<boolean> {
+  /** Resolves when that turn has ended, however it did, or has taken too long. */
+  #after(before: Promise<unknown>): Promise<void> {
     return new Promise((resolve) => {
-      const cancel = this.#timer.after(MAX_QUIET_MS, () => resolve(false))
+      const cancel = this.#timer.after(MAX_WAIT_MS, resolve)
       const next = (): void => {
         cancel()
-        resolve(true)
+        resolve()
       }
-      turn?.then(next, next)
+      before.then(next, next)
     })
   }
 }
