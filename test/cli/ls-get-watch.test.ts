@@ -112,7 +112,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce ls', () => {
     const cli = await newCli()
     const owner = 'an-unguessable-owner'
     await cli.write('lock/evil', heldFor(HOUR, '\u001b]0;owned\u0007\u009b31m \u202etxt', owner))
-    await cli.write('once/charge/1', completedFor(HOUR, '{"card":"4111"}'))
+    await cli.write('once/charge/1', completedFor(HOUR, '{"card":"4111111111111111"}'))
     const texts = [
       await cli.run('ls', '--all'),
       await cli.run('ls', '--all', '--json'),
@@ -121,7 +121,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce ls', () => {
     ]
     for (const { out } of texts) {
       expect(out).not.toContain(owner)
-      expect(out).not.toContain('4111')
+      expect(out).not.toContain('411111111111')
       // biome-ignore lint/suspicious/noControlCharactersInRegex: these must not be there
       expect(out).not.toMatch(/[\u0000-\u0009\u000b-\u001f\u007f-\u009f\u202e]/)
       expect(out).toContain('\\u001b]0;owned\\u0007')

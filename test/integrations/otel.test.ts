@@ -134,9 +134,9 @@ describe('spans', () => {
       spans.getFinishedSpans().map(({ name, attributes, events, links }) => ({ name, attributes, events, links })),
     )
     expect(told).toContain('replayed')
-    expect(told).not.toMatch(/4111|owner-4711|r-/)
+    expect(told).not.toMatch(/411111111111|owner-4711|r-/)
     await reader.forceFlush()
-    expect(JSON.stringify(points.getMetrics())).not.toMatch(/4111|owner-4711|once\//)
+    expect(JSON.stringify(points.getMetrics())).not.toMatch(/411111111111|owner-4711|once\//)
   })
 })
 

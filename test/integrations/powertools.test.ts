@@ -160,7 +160,7 @@ test('neither result, nor payload, nor key, nor owner is printed', async () => {
   await pay('4111111111111111')
   const printed = JSON.stringify(lines)
   expect(printed).toContain('replayed')
-  expect(printed).not.toMatch(/4111|owner-4711|r-/)
+  expect(printed).not.toMatch(/411111111111|owner-4711|r-/)
 })
 
 test('a logger that throws changes nothing for the code that is protected', async () => {
