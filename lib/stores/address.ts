@@ -93,9 +93,11 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
     const databases = members.filter(
       (member) => member.kind === 'sqlite' || member.kind === 'postgres' || member.kind === 'redis',
     )
-    if (members.length > 0 && databases.length === members.length && !urls.some((url) => /[,;]$/.test(url)))
-      return { kind: 'quorum', name: `quorum of ${databases.map(({ name }) => name).join(', ')}`, members: databases, keepMs }
-    throw invalid('must have databases in its quorum, and spaces between them: "quorum: postgres://… postgres://… redis://…".')
+    if (urls.length < 3 || urls.length > 9 || databases.length < members.length || urls.some((url) => /[,;]$/.test(url)))
+      throw invalid(
+        'must have 3 to 9 databases in its quorum, and spaces between them: "quorum: postgres://… postgres://… redis://…".',
+      )
+    return { kind: 'quorum', name: `quorum of ${databases.map(({ name }) => name).join(', ')}`, members: databases, keepMs }
   },
 }
 

@@ -53,6 +53,8 @@ function opened(path: string | undefined): SqliteDatabase {
   try {
     return new sqlite.DatabaseSync(path) as SqliteDatabase
   } catch (error) {
+    // A URL may have a password.
+    if (path.includes('://')) throw configInvalid('path', 'must be the name of a file. Give a URL to openStore.')
     throw configInvalid(
       'path',
       `is ${path}: ${messageOf(error)}. Its folder must exist, and this process must be allowed to write there.`,

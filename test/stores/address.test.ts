@@ -77,6 +77,8 @@ describe('refuses', () => {
     ['quorum:sqlite:./a memory: sqlite:./b', 'in its quorum'],
     ['quorum:', 'in its quorum'],
     ['quorum: redis://a redis://a redis://b', 'twice'],
+    ['quorum: redis://a redis://b', '3 to 9 databases'],
+    [`quorum: ${[...'abcdefghij'].map((host) => `redis://${host}`).join(' ')}`, '3 to 9 databases'],
   ])('%s', (url, reason) => {
     expect(() => addressOf(url)).toThrow(
       expect.objectContaining({ code: 'CONFIG_INVALID', message: expect.stringContaining(reason) }),
