@@ -158,7 +158,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
 
   test('L1 a break that only the release finds is told, and the status stays that of the command', async () => {
     const cli = await newCli()
-    const running = cli.start('run', 'job', '--', 'sh', '-c', 'trap "exit 7" TERM; echo up; sleep 60 & wait')
+    const running = cli.start('run', 'job', '--lease', '10m', '--', 'sh', '-c', 'trap "exit 7" TERM; echo up; sleep 60 & wait')
     await running.prints(/up/)
     expect((await cli.run('break', 'job', '--reason', 'test', '--yes')).status).toBe(0)
     running.signal('SIGTERM')
