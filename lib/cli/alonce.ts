@@ -3,6 +3,7 @@ import { createRequire } from 'node:module'
 import { homedir, hostname, userInfo } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { createInterface } from 'node:readline/promises'
+import { readable } from '../check.ts'
 import { type CliHost, STATUS } from './host.ts'
 import { alonce } from './program.ts'
 
@@ -22,9 +23,10 @@ const host: CliHost = {
   }),
   err: output(stderr, () => undefined),
   ask: stdin.isTTY && stderr.isTTY ? ask : undefined,
-  user: `${userName()}@${hostname()}`,
+  // The user of a container may have no name, and no home.
+  user: `${readable(() => userInfo().username) ?? 'unknown'}@${hostname()}`,
   label: `${hostname()} pid ${process.pid}`,
-  stateFolder: join(isAbsolute(stateHome) ? stateHome : join(homedir(), '.local/state'), 'alonce'),
+  stateFolder: join(isAbsolute(stateHome) ? stateHome : join(readable(homedir) ?? '', '.local/state'), 'alonce'),
   versions: { alonce: manifest.version, node: process.versions.node },
   onSignals: (signals, action) => {
     const listen = (signal: NodeJS.Signals): void => action(signal as (typeof signals)[number])
@@ -49,14 +51,6 @@ function output(stream: NodeJS.WriteStream, onClosed: (error: NodeJS.ErrnoExcept
 async function ask(question: string): Promise<string> {
   using lines = createInterface({ input: stdin, output: stderr })
   return await lines.question(question)
-}
-
-function userName(): string {
-  try {
-    return userInfo().username
-  } catch {
-    return 'unknown' // the user of a container may have no name
-  }
 }
 
 process.exitCode = await alonce(process.argv.slice(2), host)

@@ -416,6 +416,14 @@ test('V1 without a home, and without a store, a job is refused: its lock would b
   expect(readdirSync(cwd)).toEqual([])
 })
 
+const asNobody = (...command: string[]) =>
+  spawnSync('unshare', ['--map-user=54321', ...command], { env: { PATH: process.env['PATH'] }, encoding: 'utf8' })
+
+// Needs Linux, and the right to make a user namespace.
+test.skipIf(asNobody('true').status !== 0)('a user without a name and a home, as in a container, can name a store', async () => {
+  expect(asNobody(process.execPath, await program(), 'run', 'job', '--store', STORES.sqlite.url(), '--', 'true').status).toBe(0)
+})
+
 test.each([
   ['doctor', 'postgres://u:hunter2@db/x'],
   ['ls', '--url=redis://db?password=hunter2'],
