@@ -193,7 +193,8 @@ function connection(client: Ioredis | NodeRedis): Connection {
 function failure(cause: unknown): AlonceError {
   const message = cause instanceof Error ? cause.message : String(cause)
   if (/\b(NOAUTH|WRONGPASS|NOPERM|ACL failure|user executing the script)\b/.test(message))
-    return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
+    // Without its cause, in which ioredis 5 has the password.
+    return new AlonceError('STORE_DENIED', `Redis: ${message}`)
   if (/DB index|SELECT is not allowed|unknown command|^MOVED /.test(message))
     return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.

@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
+import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { createClient, createClientPool } from 'redis'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
@@ -250,4 +251,15 @@ test.skipIf(missing)('the answer to another request is not believed: it would be
   const refused = { code: 'STORE_UNAVAILABLE', maybeApplied: true }
   await expect(rows.swap('ann', undefined, { ...row(2), untilMs: EVER })).rejects.toMatchObject(refused)
   await expect(rows.load('bob')).rejects.toMatchObject(refused)
+})
+
+test('a refused login does not show its password, which ioredis 5 puts into its error', async () => {
+  const refusal = Object.assign(new Error('WRONGPASS invalid username-password pair or user is disabled.'), {
+    command: { name: 'auth', args: ['ann', 'hunter2'] },
+  })
+  const error = await redisRows({ client: { call: () => Promise.reject(refusal) } })
+    .load('k')
+    .catch((denied) => denied)
+  expect(error).toMatchObject({ code: 'STORE_DENIED', message: expect.stringContaining('WRONGPASS') })
+  expect(inspect(error, { depth: 9 })).not.toContain('hunter2')
 })
