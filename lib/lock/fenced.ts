@@ -1,6 +1,6 @@
 import { configInvalid } from '../errors.ts'
 import type { Fence } from '../records/record.ts'
-import type { GuardItem, Values } from '../stores/transaction.ts'
+import { type GuardItem, misspeltIn, type Values } from '../stores/transaction.ts'
 
 /** The two ways to call `lock.guard`. */
 export interface Guard {
@@ -56,8 +56,6 @@ export type Fenced<W extends FencedWrite> = W & {
 }
 
 const MAX_ATTRIBUTE_BYTES = 255
-/** The compiler does not look for other names in a generic's argument, and the SDK drops them: a misspelt condition would be none. */
-const MEMBERS = /^(TableName|Item|Key|(Update|Condition)Expression|ExpressionAttribute(Name|Value)s|Return\w+)$/
 
 /**
  * The same write, that succeeds only if no larger fence has written the item, and leaves its own there. What the caller's
@@ -74,7 +72,7 @@ export function fenced<W extends FencedWrite>(write: W, fence: Fence, options: F
   if ((Item === undefined) === (Key === undefined)) {
     throw configInvalid('write', 'must be the input of a Put (with "Item") or of an Update (with "Key").')
   }
-  const unknown = Object.keys(write).find((member) => !MEMBERS.test(member))
+  const unknown = misspeltIn(write)
   if (unknown) throw configInvalid(unknown, 'is no part of a Put or an Update. Check its spelling.')
   const name = unused('#alonceFence', ExpressionAttributeNames)
   const value = unused(':alonceFence', ExpressionAttributeValues)

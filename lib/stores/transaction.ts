@@ -115,3 +115,12 @@ export class TransactionRefusedError extends AlonceError {
     this.reason = reason
   }
 }
+
+const MEMBERS = /^(TableName|Item|Key|(Update|Condition)Expression|Return\w+)$/
+
+/**
+ * The member of a write that has a text under an unknown name. The compiler does not always see it, and the SDK drops it: a misspelt
+ * condition would be none. Other unknown members may pass, since builders such as dynamodb-toolbox add their own.
+ */
+export const misspeltIn = (write: object): string | undefined =>
+  Object.entries(write).find(([member, value]) => typeof value === 'string' && !MEMBERS.test(member))?.[0]

@@ -18,6 +18,10 @@ describe('a fenced write', () => {
     })
   })
 
+  test('what a builder has added for itself passes, as dynamodb-toolbox does', () => {
+    expect(fenced({ TableName, Item: Key, ToolboxItem: Key }, fence)).toMatchObject({ ConditionExpression: CONDITION })
+  })
+
   test.each([
     ['SET cents = :c', 'SET #alonceFence = :alonceFenceIsNotForDeletes, cents = :c'],
     ['set cents = :c REMOVE note', 'set #alonceFence = :alonceFenceIsNotForDeletes, cents = :c REMOVE note'],

@@ -8,6 +8,7 @@ import type { Call } from '../call.ts'
 import {
   type GuardItem,
   type ItemRefused,
+  misspeltIn,
   type TokenCompletion,
   type Transacted,
   type TransactItem,
@@ -164,6 +165,8 @@ function actionOf(given: TransactItem, index: number): { action: (typeof ACTIONS
   if (typeof input?.TableName !== 'string' || input.TableName === '') {
     throw configInvalid('items', `must each name a table; item ${index} has no "TableName". Is an environment variable not set?`)
   }
+  const unknown = misspeltIn(input)
+  if (unknown) throw configInvalid('items', `have an unknown "${unknown}" in item ${index}. Check its spelling.`)
   return { action, input: input as { TableName: string } }
 }
 

@@ -498,6 +498,11 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       (TableName) => [{ Put: { TableName, Item: { pk: 'x', sk: 'x', at: new URL('http://secret.example') } } }],
       /no type for, in "Item"/,
     ],
+    [
+      'a misspelt condition, which the SDK would drop',
+      (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' }, ConditionExpresion: 'attribute_exists(secret)' } }],
+      /"ConditionExpresion" in item 0/,
+    ],
     ['a key that is no object', (TableName) => [{ Delete: { TableName, Key: 'x' } }], /"Key" of item 0/],
     [
       'more than 4 MB',
