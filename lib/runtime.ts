@@ -48,8 +48,8 @@ export const systemLoop = {
 /** Calls `action` when this turn of the event loop has handled its input. A timer would take a millisecond. */
 export type Defer = (action: () => void) => unknown
 
-/** Not the global one, which the fake timers of an application's tests would stop. */
-export const systemDefer = (): Defer => process.getBuiltinModule('node:timers').setImmediate
+/** Not `setImmediate`, which the fake timers of an application's tests would stop, in `node:timers` too. */
+export const systemDefer: Defer = (action) => process.getBuiltinModule('node:timers/promises').scheduler.yield().then(action)
 
 export interface Random {
   /** An unguessable id of at most 24 characters, safe in any key. */

@@ -50,6 +50,18 @@ export class Attempt {
     return this.#checkpoints
   }
 
+  /** To be asked in the very turn in which the function starts: since the store's answer, other work may have blocked the event loop. */
+  get isTooLate(): boolean {
+    return this.claim.lease.hasEndedEarly
+  }
+
+  /** For a function that is too late. @returns why it does not start */
+  async withdraw(): Promise<Error> {
+    const error = this.claim.lease.endedError()
+    await this.giveBack()
+    return error
+  }
+
   /** See `Operation.transact`. */
   async transact<R>(items: readonly TransactItem[], result: R): Promise<R> {
     const { lease } = this.claim

@@ -58,6 +58,7 @@ export async function runOnce<R>(plan: Plan, input: CallInput, fn: (operation: O
       return await runWithin(begun.handle, () => fn(begun.handle))
     case 'run': {
       const { attempt } = begun
+      if (attempt.isTooLate) throw await attempt.withdraw()
       let value: Awaited<R>
       try {
         value = await runWithin(attempt.handle, () => fn(attempt.handle))

@@ -113,6 +113,7 @@ export async function runUnder<R>(entered: Entered, fn: (lock: Lock | undefined)
     case 'holder': {
       const { lock, steps } = entered
       try {
+        lock.assertHeld() // since the store's answer, other work may have blocked the event loop
         const value = await runHolding(lock, () => fn(lock), steps)
         if (isStillRead(value)) lock.silence()
         return value

@@ -47,6 +47,23 @@ test('I55 1,200 calls at once: time in line for a connection is no outage, and n
   expect(charges).toBe(600)
 })
 
+test('I48 time in which the process stood still is no outage for those in line either', async () => {
+  const world = new World()
+  const process = world.client()
+  // Unlike a freeze, blocking work does not stop the monotonic clock. Timers fire before the answers are read.
+  const clock = world.client().clock
+  const rows = distant(new MemoryRows(() => world.now), process, 20)
+  const options = { store: rowStore(rows, { runtime: { ...process, clock } }), operation: 'charge', onEvent: () => undefined }
+  const calls = Array.from({ length: 300 }, (_, key) =>
+    withIdempotency({ ...options, key, onStoreUnavailable: 'run-unprotected' }, ({ isProtected }) => isProtected),
+  )
+  await world.settle()
+  process.freeze()
+  await world.advance(3500)
+  process.thaw()
+  expect(new Set(await world.run(Promise.all(calls)))).toEqual(new Set([true]))
+})
+
 test('I33 when the database is away, those in line hear it as soon as the others', async () => {
   const { world, options } = setUp(1e9)
   const since = world.now

@@ -3,8 +3,8 @@ import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { afterAll, describe, expect, test } from 'vitest'
-import { AlonceError, withIdempotency } from '../../lib/index.ts'
+import { afterAll, describe, expect, test, vi } from 'vitest'
+import { AlonceError, acquireLock, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
@@ -47,6 +47,27 @@ test.each(['a file', 'a quorum of files'])(
     for (const file of files) file.close()
   },
 )
+
+test('L5 a lock whose lease ends in that turn is not handed out', async () => {
+  const runtime = new World().client()
+  const store = sqliteStore({ path: join(folder, 'turn.db'), runtime })
+  setImmediate(() => {
+    runtime.wallOffsetMs += 120_000
+  })
+  await expect(acquireLock({ store, key: 'k', onEvent: () => undefined })).rejects.toMatchObject({ code: 'LEASE_EXPIRED' })
+  store.close()
+})
+
+test('that turn comes under the fake timers of an application’s tests, too', async () => {
+  // As `node:test` and Sinon do: they replace the module's function as well as the global one.
+  const faked = vi.spyOn(process.getBuiltinModule('node:timers'), 'setImmediate')
+  const store = sqliteStore({ path: join(folder, 'faked.db') })
+  await store.read(lockKey('k'))
+  const calls = faked.mock.calls.length
+  faked.mockRestore()
+  store.close()
+  expect(calls).toBe(0)
+})
 
 test('I33 a file that another’s transaction has locked is no outage: a duplicate does not run unprotected', async () => {
   const world = new World()

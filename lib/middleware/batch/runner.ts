@@ -143,6 +143,7 @@ async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStar
       return
     case 'run': {
       const { attempt } = begun
+      if (attempt.isTooLate) throw await attempt.withdraw()
       try {
         refuseStream(await runWithin(attempt.handle, handle))
       } catch (error) {

@@ -8,7 +8,10 @@ export interface DynamoDBStoreOptions {
   readonly tableName: string | undefined
   /** Several applications may share a table, each in its own namespace. Default: `default`. */
   readonly namespace?: string | undefined
-  /** A `DynamoDBClient` of your own, or anything with its `send`. Default: one made at the first request. */
+  /**
+   * A `DynamoDBClient`, or anything with its `send`, for the store alone: behind your own requests a renewal can come too late. Default: one
+   * made at the first request.
+   */
   readonly client?: CommandSender | undefined
   /** For the client that the store makes: region, endpoint, credentials. Default: the environment's. */
   readonly clientConfig?: DynamoDBClientConfig | undefined

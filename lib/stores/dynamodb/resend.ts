@@ -37,6 +37,7 @@ export class RetryingSender {
   readonly #settings: Settings
   readonly #clock: TableClock
   #client: Client | undefined
+  #served = 0
 
   constructor(settings: Settings, clock: TableClock) {
     this.#settings = settings
@@ -54,8 +55,11 @@ export class RetryingSender {
     let cause: unknown
     let skewed = false
     for (let sending = 1; sending <= maxAttempts && call.remainingMs > 0; sending++) {
+      const served = this.#served
       if (!(await connections.take(call))) {
         cause ??= new TimedOut('All connections to DynamoDB were busy')
+        // Others were served meanwhile, so this is no outage.
+        if (this.#served > served) throw fatal(unavailable(tableName, false, cause), call)
         break
       }
       const log = new RequestLog(call, this.#clock)
@@ -67,7 +71,7 @@ export class RetryingSender {
         if (log.isBroken) connections.dropIdle()
         const verdict = judge(error, tableName)
         if (request.writes && mayBeApplied(verdict, log)) call.resent = true
-        if (verdict.kind === 'refused') return { refused: true, item: verdict.item, by: verdict.by }
+        if (verdict.kind === 'refused') return this.#counted({ refused: true, item: verdict.item, by: verdict.by })
         if (verdict.kind === 'fatal' || (verdict.kind === 'skewed' && skewed)) {
           throw fatal(verdict.error, call)
         }
@@ -78,9 +82,14 @@ export class RetryingSender {
       }
       if (request.writes && log.isUnsure) call.resent = true
       if (!this.#clock.known) throw undated()
-      return { refused: false, output: output as Output }
+      return this.#counted({ refused: false, output: output as Output })
     }
     throw unavailable(tableName, call.resent, cause)
+  }
+
+  #counted<Output>(answer: Answer<Output>): Answer<Output> {
+    this.#served++
+    return answer
   }
 
   /** Before the next sending; `false`: it would come too late. */

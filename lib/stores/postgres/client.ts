@@ -166,6 +166,8 @@ export const inTransaction = (): AlonceError =>
     'whose ROLLBACK would take the record back. Give the store a pool; end each BEGIN with COMMIT or ROLLBACK.',
   )
 
+export const isPglite = (client: PostgresClient): boolean => 'waitReady' in client
+
 /**
  * For statements in a transaction of the caller's.
  *
@@ -174,9 +176,8 @@ export const inTransaction = (): AlonceError =>
 export function askWithin(client: PostgresClient): Ask {
   const ask = askAny(client, 'within')
   const isSql = 'begin' in client && 'unsafe' in client && !('savepoint' in client)
-  const isPglite = 'waitReady' in client
   // They would run each statement elsewhere, or wait until this transaction has ended.
-  if (isPool(client) || isSql || isPglite) throw notInTransaction()
+  if (isPool(client) || isSql || isPglite(client)) throw notInTransaction()
   return ask
 }
 

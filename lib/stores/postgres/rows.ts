@@ -24,6 +24,7 @@ import {
   failure,
   hidesTransactions,
   inTransaction,
+  isPglite,
   notInTransaction,
   type PostgresClient,
   takesBatches,
@@ -55,6 +56,7 @@ interface Swap {
 class PostgresRows implements Rows {
   readonly name = 'postgres'
   readonly followsCaller: boolean
+  readonly isSynchronous: boolean
   readonly #hidesTransactions: boolean
   readonly #watchers: Watcher[] = []
   readonly #ask: Ask
@@ -66,10 +68,11 @@ class PostgresRows implements Rows {
   constructor(client: PostgresClient, sql: Statements) {
     this.#ask = askOf(client)
     this.followsCaller = !takesBatches(client)
+    this.isSynchronous = isPglite(client)
     this.#hidesTransactions = hidesTransactions(client)
     this.#sql = sql
     // Apart: an insert may have to wait, and must not keep the rows of updates locked meanwhile.
-    const of = (kind: Write) => new Batches((swaps: readonly Swap[]) => this.#write(kind, swaps), systemDefer())
+    const of = (kind: Write) => new Batches((swaps: readonly Swap[]) => this.#write(kind, swaps), systemDefer)
     this.#batches = takesBatches(client) ? { insert: of('insert'), update: of('update') } : undefined
   }
 

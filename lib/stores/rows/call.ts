@@ -68,11 +68,18 @@ export class RowsCall {
     return this
   }
 
+  /** The caller gets the answer only now, and must judge a new lease by this time. */
+  arrive(): void {
+    if (this.isNew) this.#call.onAnswer()
+  }
+
   /** Waits for its turn as long as its time lasts, and gets that time back if the line has moved. @throws AlonceError `STORE_UNAVAILABLE` */
   async standInLine(turn: Promise<void>, hasMoved: () => boolean): Promise<void> {
     const leftMs = this.#call.remainingMs
+    const dueMs = this.#call.at.monotonic + leftMs
     await this.#call.wait(leftMs, turn)
-    if (hasMoved()) this.#call.extend(leftMs - this.#call.remainingMs)
+    // A line can't move while the process stands still.
+    if (hasMoved() || this.#call.at.monotonic - dueMs > HELD_UP_MS) this.#call.extend(leftMs - this.#call.remainingMs)
     if (this.#call.remainingMs <= 0) await this.retryAfter(0, new Error('All connections were busy'), true)
   }
 

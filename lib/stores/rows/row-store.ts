@@ -96,7 +96,7 @@ class RowStore implements Store {
 
   async read(key: RecordKey, options: SendOptions = {}): Promise<AlonceRecord | undefined> {
     const call = new RowsCall(this.#connection, options, key)
-    return this.#line.take(call, () => this.#yielding(this.#read(key, call)))
+    return this.#line.take(call, () => this.#yielding(call, this.#read(key, call)))
   }
 
   async #read(key: RecordKey, call: RowsCall): Promise<AlonceRecord | undefined> {
@@ -113,15 +113,18 @@ class RowStore implements Store {
     const call = new RowsCall(this.#connection, options, command.key)
     call.isNew = OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered === true)
     const run = (stepAside?: () => void): Promise<Reply> =>
-      this.#yielding(this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call, stepAside)))
+      this.#yielding(
+        call,
+        this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call, stepAside)),
+      )
     // What has begun goes first: its lease is running.
     return (OPENING.has(command.type) ? this.#line.take(call, run) : run()) as Promise<ReplyTo<C>>
   }
 
   /** After the call, where no time-out of its requests runs any more; and before it gives up its place in the line. */
-  #yielding<A>(answer: Promise<A>): Promise<A> {
+  #yielding<A>(call: RowsCall, answer: Promise<A>): Promise<A> {
     if (!this.#connection.rows.isSynchronous) return answer
-    const turn = (): Promise<void> => new Promise((resolve) => void systemDefer()(resolve))
+    const turn = (): Promise<void> => new Promise<void>((resolve) => void systemDefer(resolve)).then(() => call.arrive())
     return answer.then(turn, turn).then(() => answer)
   }
 

@@ -88,6 +88,18 @@ describe.each(clients)('%s', (_name, clientOptions) => {
     expect(lock.signal.reason).toBeUndefined()
   })
 
+  test.each([
+    ['answers', 400, [true, 'STORE_UNAVAILABLE']],
+    ['is away', 1e9, [false]],
+  ])('I33 a line of more than ten seconds is an outage only if nobody is served: the table %s', async (_, answerMs, outcomes) => {
+    const { world, store } = open(answerMs)
+    const options = { store, operation: 'charge', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+    const calls = Array.from({ length: 1000 }, (_, key) =>
+      withIdempotency({ ...options, key }, ({ isProtected }) => isProtected).catch(({ code }) => code),
+    )
+    expect(new Set(await world.run(Promise.all(calls)))).toEqual(new Set<unknown>(outcomes))
+  })
+
   test('I55 a call that has little time leaves the line when it is over, and nothing was sent', async () => {
     const { world, handler, store } = open(900)
     const others = Array.from({ length: 100 }, (_, index) => store.read(lockKey(`${index}`)))

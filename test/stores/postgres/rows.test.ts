@@ -6,7 +6,9 @@ import pg from 'pg'
 import postgres from 'postgres'
 import postgres3 from 'postgres3'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { lockKey } from '../../../lib/records/key.ts'
 import { type PostgresClient, postgresRows, postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
+import { rowStore } from '../../../lib/stores/rows/row-store.ts'
 import type { Row, Rows } from '../../../lib/stores/rows/rows.ts'
 import { startPostgres } from '../../../scripts/servers.ts'
 import { EVER } from '../../support/memory-rows.ts'
@@ -69,6 +71,16 @@ describe.each(Object.entries(clients))('rows through %s', (_name, connect) => {
     await connected.run(postgresTable(name))
     return postgresRows({ client: connected.client, table: name })
   }
+
+  test('V1 let the event loop turn in a loop of calls: no lease would be renewed', async () => {
+    const store = rowStore(await open())
+    let hasTurned = false
+    setImmediate(() => {
+      hasTurned = true
+    })
+    for (let reads = 0; reads < 1000 && !hasTurned; reads++) await store.read(lockKey('k'))
+    expect(hasTurned).toBe(true)
+  })
 
   test('are written only by who knows their version', async () => {
     const rows = await open()

@@ -534,7 +534,9 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     const [p, within] = [payment(), { query: vi.fn() }]
     // Each reading of `signal` looks at the clocks, and may abort it: so it is read once.
     const timedOut = ({ signal }: Lock) => (signal.aborted ? Promise.resolve([]) : once(signal, 'abort'))
-    const lock = await withLock({ store, key: p.key, timeoutMs: 1 }, (held) => timedOut(held).then(() => held))
+    const lock = await acquireLock({ store, key: p.key, timeoutMs: 1 })
+    await timedOut(lock)
+    await lock[Symbol.asyncDispose]()
     const operation: Operation = await p.call((ended) => Promise.reject(ended)).catch((ended) => ended)
     await expect(operation.complete('paid', { within })).rejects.toMatchObject({ code: 'LEASE_ENDED' })
     await expect(lock.guard({ within })).rejects.toMatchObject({ code: 'LEASE_ENDED' })
