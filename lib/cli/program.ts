@@ -244,7 +244,8 @@ function failure(error: unknown, { err, env }: CliHost, json: boolean): number {
     isAlonceError(error, 'KEY_INVALID') ||
     isAlonceError(error, 'KEY_MISSING')
   const code = isAlonceError(error) ? error.code : usage ? 'USAGE' : 'UNEXPECTED'
-  const message = messageOf(error)
+  // An error may repeat an argument, and a URL in the wrong place may have a password.
+  const message = messageOf(error).replace(/:\/\/\S*@/g, '://…@')
   err.write(json ? errorLine(code, message) : `alonce: ${printable(message)} (${code})\n`)
   if (env['ALONCE_DEBUG'] && error instanceof Error)
     err.write(`${error.stack}\n${error.cause instanceof Error ? `caused by ${error.cause.stack}\n` : ''}`)

@@ -190,11 +190,12 @@ function connection(client: Ioredis | NodeRedis): Connection {
   throw configInvalid('client', 'must be a client of ioredis or redis.')
 }
 
-function failure(cause: unknown): AlonceError {
-  const message = cause instanceof Error ? cause.message : String(cause)
+function failure(error: unknown): AlonceError {
+  const message = error instanceof Error ? error.message : String(error)
+  // ioredis 5 puts the arguments of a refused command into its error: here, the password.
+  const cause = Object(error).command?.name === 'auth' ? new Error(message) : error
   if (/\b(NOAUTH|WRONGPASS|NOPERM|ACL failure|user executing the script)\b/.test(message))
-    // Without its cause, in which ioredis 5 has the password.
-    return new AlonceError('STORE_DENIED', `Redis: ${message}`)
+    return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
   if (/DB index|SELECT is not allowed|unknown command|^MOVED /.test(message))
     return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.

@@ -426,6 +426,7 @@ test.skipIf(asNobody('true').status !== 0)('a user without a name and a home, as
 
 test.each([
   ['doctor', 'postgres://u:hunter2@db/x'],
+  ['restore', 'raft://:hunter2@db:7420'],
   ['ls', '--url=redis://db?password=hunter2'],
 ])('a URL in the wrong place is not printed: %s %s', async (...args) => {
   const ended = spawnSync(process.execPath, [await program(), ...args], { encoding: 'utf8' })

@@ -253,13 +253,16 @@ test.skipIf(missing)('the answer to another request is not believed: it would be
   await expect(rows.load('bob')).rejects.toMatchObject(refused)
 })
 
-test('a refused login does not show its password, which ioredis 5 puts into its error', async () => {
-  const refusal = Object.assign(new Error('WRONGPASS invalid username-password pair or user is disabled.'), {
+test.each([
+  ['WRONGPASS invalid username-password pair or user is disabled.', 'STORE_DENIED'],
+  ['ERR max number of clients reached', 'STORE_UNAVAILABLE'],
+])('a refused login does not show its password, which ioredis 5 puts into its error: %s', async (message, code) => {
+  const refusal = Object.assign(new Error(message), {
     command: { name: 'auth', args: ['ann', 'hunter2'] },
   })
   const error = await redisRows({ client: { call: () => Promise.reject(refusal) } })
     .load('k')
     .catch((denied) => denied)
-  expect(error).toMatchObject({ code: 'STORE_DENIED', message: expect.stringContaining('WRONGPASS') })
+  expect(error).toMatchObject({ code, cause: { message } })
   expect(inspect(error, { depth: 9 })).not.toContain('hunter2')
 })
