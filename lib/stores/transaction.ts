@@ -119,8 +119,10 @@ export class TransactionRefusedError extends AlonceError {
 const MEMBERS = /^(TableName|Item|Key|(Update|Condition)Expression|Return\w+)$/
 
 /**
- * The member of a write that has a text under an unknown name. The compiler does not always see it, and the SDK drops it: a misspelt
+ * The unknown member of a write that has a text, or is named like a condition. The compiler does not always see it, and the SDK drops it: a misspelt
  * condition would be none. Other unknown members may pass, since builders such as dynamodb-toolbox add their own.
  */
 export const misspeltIn = (write: object): string | undefined =>
-  Object.entries(write).find(([member, value]) => typeof value === 'string' && !MEMBERS.test(member))?.[0]
+  Object.entries(write).find(
+    ([member, value]) => !MEMBERS.test(member) && (typeof value === 'string' || /cond|expected/i.test(member)),
+  )?.[0]

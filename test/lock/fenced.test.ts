@@ -73,6 +73,7 @@ describe('a fenced write', () => {
     ['both', { TableName, Item: {}, Key }, {}, 'write'],
     ['an item that has the attribute', { TableName, Item: { fence: 3 } }, {}, 'attribute'],
     ['a misspelt condition, which the SDK would drop', { TableName, Key, ConditionExpresion: 'a = b' }, {}, 'ConditionExpresion'],
+    ['the condition of another library', { TableName, Key, condition: { attr: 'a', exists: true } }, {}, 'condition'],
     ['an attribute without a name', { TableName, Key }, { attribute: '' }, 'attribute'],
   ])('%s is CONFIG_INVALID', (_, write, options, option) => {
     expect(() => fenced(write, fence, options)).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))

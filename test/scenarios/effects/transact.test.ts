@@ -503,6 +503,11 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' }, ConditionExpresion: 'attribute_exists(secret)' } }],
       /"ConditionExpresion" in item 0/,
     ],
+    [
+      'a condition beside its write',
+      (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, ConditionExpression: 'attribute_exists(secret)' }],
+      /"ConditionExpression" in item 0/,
+    ],
     ['a key that is no object', (TableName) => [{ Delete: { TableName, Key: 'x' } }], /"Key" of item 0/],
     [
       'more than 4 MB',
