@@ -4,6 +4,7 @@ import { quorumStore } from 'alonce/quorum'
 import { redisRows } from 'alonce/redis'
 import { type Rows, rowStore } from 'alonce/rows'
 import { expect, test } from 'vitest'
+import { lockKey } from '../../lib/records/key.ts'
 import { type Runtime, sleep } from '../../lib/runtime.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
@@ -62,6 +63,17 @@ test('I48 time in which the process stood still is no outage for those in line e
   await world.advance(3500)
   process.thaw()
   expect(new Set(await world.run(Promise.all(calls)))).toEqual(new Set([true]))
+})
+
+test('I33 such a pause is excused once: in an outage, a process whose timers are always late hears of it too', async () => {
+  const world = new World()
+  const { clock, random, timer } = world.client()
+  const late: Runtime = { clock, random, timer: { after: (ms, action) => timer.after(ms + 250, action) } }
+  const never = () => new Promise<never>(() => undefined)
+  const store = rowStore({ name: 'rows', load: never, swap: never }, { runtime: late })
+  const since = world.now
+  await world.run(Promise.allSettled(Array.from({ length: 2000 }, (_, key) => store.read(lockKey(`${key}`)))))
+  expect(world.now - since).toBeLessThan(15_000)
 })
 
 test('I33 when the database is away, those in line hear it as soon as the others', async () => {

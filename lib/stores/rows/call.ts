@@ -51,6 +51,7 @@ export class RowsCall {
   #contendedKey: string | undefined
   /** The last request was not sent: that was no try. */
   #isHeldBack = false
+  #wasExcused = false
   /** The last word: who asks again hears the same. */
   #failure: AlonceError | undefined
 
@@ -78,8 +79,10 @@ export class RowsCall {
     const leftMs = this.#call.remainingMs
     const dueMs = this.#call.at.monotonic + leftMs
     await this.#call.wait(leftMs, turn)
-    // A line can't move while the process stands still.
-    if (hasMoved() || this.#call.at.monotonic - dueMs > HELD_UP_MS) this.#call.extend(leftMs - this.#call.remainingMs)
+    // A line can't move while the process stands still. That counts once, or a busy process would not hear of an outage.
+    const isExcused = !this.#wasExcused && this.#call.at.monotonic - dueMs > HELD_UP_MS
+    this.#wasExcused ||= isExcused
+    if (hasMoved() || isExcused) this.#call.extend(leftMs - this.#call.remainingMs)
     if (this.#call.remainingMs <= 0) await this.retryAfter(0, new Error('All connections were busy'), true)
   }
 
