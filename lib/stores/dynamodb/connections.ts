@@ -19,6 +19,8 @@ const MAX_SOCKETS = 50
  * request's time-out would run while it waits, and a thousand first calls at once would take a healthy store for one that is away.
  */
 export class Connections {
+  /** How many requests DynamoDB has answered. */
+  served = 0
   readonly #handler: HttpHandler | undefined
   #busy = 0
   /** In the order of arrival. Each is called when a socket is free for it. */
@@ -55,6 +57,11 @@ export class Connections {
     next()
   }
 
+  count<A>(answer: A): A {
+    this.served++
+    return answer
+  }
+
   /** After a broken connection: those that were idle beside it have probably died with it, while the environment was frozen. */
   dropIdle(): void {
     for (const agent of this.#agents()) {
@@ -75,4 +82,13 @@ export class Connections {
     // The SDK makes the one for plain HTTP only where it is needed.
     return [httpAgent, httpsAgent].filter((agent) => agent !== undefined)
   }
+}
+
+const shared = new WeakMap<HttpHandler, Connections>()
+
+/** Stores that have the same sockets stand in one line: each would take them all for its own. */
+export function connectionsOf(handler: HttpHandler | undefined): Connections {
+  const connections = (handler && shared.get(handler)) ?? new Connections(handler)
+  if (handler) shared.set(handler, connections)
+  return connections
 }

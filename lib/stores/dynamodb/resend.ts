@@ -2,7 +2,7 @@ import { DynamoDBClient, type DynamoDBClientConfig } from '@aws-sdk/client-dynam
 import { AlonceError } from '../../errors.ts'
 import type { Call } from '../call.ts'
 import type { TableClock } from './clock.ts'
-import { Connections, type HttpHandler } from './connections.ts'
+import { type Connections, connectionsOf, type HttpHandler } from './connections.ts'
 import { judge, type RefusedItem, type Verdict } from './errors.ts'
 import type { Item } from './fields.ts'
 import type { CommandSender, Settings } from './options.ts'
@@ -37,7 +37,6 @@ export class RetryingSender {
   readonly #settings: Settings
   readonly #clock: TableClock
   #client: Client | undefined
-  #served = 0
 
   constructor(settings: Settings, clock: TableClock) {
     this.#settings = settings
@@ -55,11 +54,11 @@ export class RetryingSender {
     let cause: unknown
     let skewed = false
     for (let sending = 1; sending <= maxAttempts && call.remainingMs > 0; sending++) {
-      const served = this.#served
+      const { served } = connections
       if (!(await connections.take(call))) {
         cause ??= new TimedOut('All connections to DynamoDB were busy')
         // Others were served meanwhile, so this is no outage.
-        if (this.#served > served) throw fatal(unavailable(tableName, false, cause), call)
+        if (connections.served > served) throw fatal(unavailable(tableName, false, cause), call)
         break
       }
       const log = new RequestLog(call, this.#clock)
@@ -71,7 +70,7 @@ export class RetryingSender {
         if (log.isBroken) connections.dropIdle()
         const verdict = judge(error, tableName)
         if (request.writes && mayBeApplied(verdict, log)) call.resent = true
-        if (verdict.kind === 'refused') return this.#counted({ refused: true, item: verdict.item, by: verdict.by })
+        if (verdict.kind === 'refused') return connections.count({ refused: true, item: verdict.item, by: verdict.by })
         if (verdict.kind === 'fatal' || (verdict.kind === 'skewed' && skewed)) {
           throw fatal(verdict.error, call)
         }
@@ -82,14 +81,9 @@ export class RetryingSender {
       }
       if (request.writes && log.isUnsure) call.resent = true
       if (!this.#clock.known) throw undated()
-      return this.#counted({ refused: false, output: output as Output })
+      return connections.count({ refused: false, output: output as Output })
     }
     throw unavailable(tableName, call.resent, cause)
-  }
-
-  #counted<Output>(answer: Answer<Output>): Answer<Output> {
-    this.#served++
-    return answer
   }
 
   /** Before the next sending; `false`: it would come too late. */
@@ -263,7 +257,7 @@ const NO_RETRIES = { step: 'finalizeRequest', priority: 'high', name: 'retryMidd
 function clientOf({ client, clientConfig }: Settings): Client {
   if (!client) return ownClient(clientConfig)
   const { config } = client as Partial<SdkClient>
-  return { transport: throughClient(client), connections: new Connections(config?.requestHandler) }
+  return { transport: throughClient(client), connections: connectionsOf(config?.requestHandler) }
 }
 
 /** The caller's client stays as it is: what we add, we add to each command. */
@@ -316,7 +310,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
       throw error
     })
   }
-  return { transport, connections: new Connections(requestHandler) }
+  return { transport, connections: connectionsOf(requestHandler) }
 }
 
 function sdkClient(config: DynamoDBClientConfig, innermost: Middleware): SdkClient {

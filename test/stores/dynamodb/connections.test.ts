@@ -123,6 +123,24 @@ describe.each(clients)('%s', (_name, clientOptions) => {
   })
 })
 
+test('I55 stores that share a client, one for each tenant, share its line: a holder keeps its lock through their burst', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const requestHandler = simulatedHandler(runtime, 200) as never
+  const client = new DynamoDBClient({ region: 'eu-central-1', credentials, requestHandler, maxAttempts: 1 })
+  const storeOf = (namespace: string) => dynamodbStore({ tableName: 'alonce', runtime, client, namespace })
+  const lock = await world.run(acquireLock({ store: storeOf('jobs'), key: 'job', leaseMs: 3000, onEvent: () => undefined }))
+  const stores = Array.from({ length: 30 }, (_, tenant) => storeOf(`tenant-${tenant}`))
+  const calls = stores.flatMap((store) =>
+    Array.from({ length: 30 }, (_, key) =>
+      withIdempotency({ store, operation: 'charge', key, onEvent: () => undefined }, () => 1),
+    ),
+  )
+  const outcomes = await world.run(Promise.allSettled(calls))
+  expect(lock.signal.reason).toBeUndefined()
+  expect(outcomes.filter(({ status }) => status === 'rejected')).toEqual([])
+})
+
 test('I55 on Cloudflare nobody waits in line: the requests that it drops would never give their places back', async () => {
   vi.stubGlobal('navigator', { userAgent: 'Cloudflare-Workers' })
   onTestFinished(() => void vi.unstubAllGlobals())
