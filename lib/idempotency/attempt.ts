@@ -1,6 +1,7 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { answered, askHook } from '../events.ts'
-import type { LeaseSignal } from '../lease/ended.ts'
+import { earlyEndOf } from '../lease/around.ts'
+import type { LeaseSignal, Signalling } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import { differs } from '../records/operation-rules.ts'
 import type { OnceRecord, StoredResult } from '../records/record.ts'
@@ -35,13 +36,15 @@ export class Attempt {
   readonly handle: Operation
   /** It may have had its effect: under a hold, only a result ends it now. */
   isInDoubt = false
+  readonly #around: readonly Signalling[]
   #checkpoints: Checkpoints | undefined
   #ended = false
   #transaction: Promise<TransactionOutcome> | undefined
   #transacted: TransactionOutcome | undefined
 
-  constructor(claim: Claim) {
+  constructor(claim: Claim, around: readonly Signalling[]) {
     this.claim = claim
+    this.#around = around
     this.handle = new Handle(this)
   }
 
@@ -50,16 +53,15 @@ export class Attempt {
     return this.#checkpoints
   }
 
-  /** To be asked in the very turn in which the function starts: since the store's answer, other work may have blocked the event loop. */
-  get isTooLate(): boolean {
-    return this.claim.lease.hasEndedEarly
-  }
-
-  /** For a function that is too late. @returns why it does not start */
-  async withdraw(): Promise<Error> {
-    const error = this.claim.lease.endedError()
-    await this.giveBack()
-    return error
+  /**
+   * Gives the record back if its lease, or one around it, has ended. To be called in the very turn in which the function starts: since the
+   * store's answer, other work may have blocked the event loop.
+   *
+   * @returns why the function must not start; `undefined`, at once, if it may
+   */
+  withdrawIfLate(): Promise<Error> | undefined {
+    const end = earlyEndOf([this.claim.lease, ...this.#around])
+    return end && this.giveBack().then(() => end)
   }
 
   /** See `Operation.transact`. */

@@ -58,7 +58,8 @@ export async function runOnce<R>(plan: Plan, input: CallInput, fn: (operation: O
       return await runWithin(begun.handle, () => fn(begun.handle))
     case 'run': {
       const { attempt } = begun
-      if (attempt.isTooLate) throw await attempt.withdraw()
+      const late = attempt.withdrawIfLate()
+      if (late !== undefined) throw await late
       let value: Awaited<R>
       try {
         value = await runWithin(attempt.handle, () => fn(attempt.handle))
@@ -95,7 +96,7 @@ export async function beginOperation(plan: Plan, input: CallInput): Promise<Call
   const found = await begin(call)
   switch (found.kind) {
     case 'claimed':
-      return started(new Attempt(found.claim), around)
+      return started(new Attempt(found.claim, around), around)
     case 'completed':
       return recall(found.result, plan.codec, call.key)
     case 'unavailable':

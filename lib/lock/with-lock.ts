@@ -1,7 +1,7 @@
 import { checkCall, checkWrappable, readable } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
-import { innermost, isStillRead } from '../lease/ended.ts'
+import { innermost, isStillRead, type Signalling } from '../lease/ended.ts'
 import { findContext } from '../lease/invocation.ts'
 import type { KeyPart } from '../records/key.ts'
 import { readClock } from '../stores/server-clock.ts'
@@ -48,7 +48,7 @@ export async function withLock(options: WithLockOptions, fn: (lock: Lock) => unk
 
 /** How the code is to run. */
 export type Entered =
-  | { readonly as: 'holder'; readonly lock: HeldLock; readonly steps?: Steps }
+  | { readonly as: 'holder'; readonly lock: HeldLock; readonly steps?: Steps; readonly around?: readonly Signalling[] }
   | { readonly as: 'skipped' }
   | { readonly as: 'unprotected' }
 
@@ -80,7 +80,7 @@ export async function enter<A extends readonly unknown[]>(
   if (end) throw end
   if (entered.as !== 'holder' || around.length === 0) return entered
   const { timer } = settings.store.runtime
-  return { ...entered, steps: new Steps(entered.lock.locks[0] ?? entered.lock, { around, outer: within, timer }) }
+  return { ...entered, around, steps: new Steps(entered.lock.locks[0] ?? entered.lock, { around, outer: within, timer }) }
 }
 
 async function take<A extends readonly unknown[]>(
@@ -111,9 +111,12 @@ export async function runUnder<R>(entered: Entered, fn: (lock: Lock | undefined)
     case 'unprotected':
       return await runHolding(undefined, () => fn(undefined))
     case 'holder': {
-      const { lock, steps } = entered
+      const { lock, steps, around = [] } = entered
       try {
-        lock.assertHeld() // since the store's answer, other work may have blocked the event loop
+        // Since the store's answer, other work may have blocked the event loop.
+        lock.assertHeld()
+        const end = earlyEndOf(around)
+        if (end) throw end
         const value = await runHolding(lock, () => fn(lock), steps)
         if (isStillRead(value)) lock.silence()
         return value

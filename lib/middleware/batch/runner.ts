@@ -143,7 +143,8 @@ async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStar
       return
     case 'run': {
       const { attempt } = begun
-      if (attempt.isTooLate) throw await attempt.withdraw()
+      const late = attempt.withdrawIfLate()
+      if (late !== undefined) throw await late
       try {
         refuseStream(await runWithin(attempt.handle, handle))
       } catch (error) {

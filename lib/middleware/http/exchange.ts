@@ -60,8 +60,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, answ
     case 'unprotected':
       return await runWithin(begun.handle, run)
     case 'run':
-      if (begun.attempt.isTooLate) return refuse(await begun.attempt.withdraw())
-      return finish(begun.attempt, { answers, run, refuse, settings })
+      return begun.attempt.withdrawIfLate()?.then(refuse) ?? finish(begun.attempt, { answers, run, refuse, settings })
   }
 }
 

@@ -1,4 +1,4 @@
-import { makeLocked, type Store, withLock } from 'alonce'
+import { makeLocked, type Store, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
@@ -9,6 +9,7 @@ import { entrances } from '../idempotency/entrances.ts'
 
 type Start = (store: Store, id: string, run: () => void) => Promise<unknown>
 const LEASE = { leaseMs: 3000, onEvent: () => undefined }
+const LONG = { leaseMs: 60_000 }
 const ONCE = { ...LEASE, operation: 'pay' }
 
 const starts: readonly (readonly [string, Start])[] = [
@@ -32,6 +33,14 @@ const starts: readonly (readonly [string, Start])[] = [
       ),
   ],
   ['withLock', (store, key, run) => withLock({ store, ...LEASE, key }, run)],
+  [
+    'a lock within an operation',
+    (store, key, run) => withIdempotency({ store, ...ONCE, key }, () => withLock({ store, key, ...LEASE, ...LONG }, run)),
+  ],
+  [
+    'an operation within a lock',
+    (store, key, run) => withLock({ store, ...LEASE, key }, () => withIdempotency({ store, key, ...ONCE, ...LONG }, run)),
+  ],
   ['makeLocked', (store, key, run) => makeLocked(run, { store, ...LEASE, key })()],
 ]
 
