@@ -20,8 +20,8 @@ export type ResultPolicy = ErrorPolicy | 'unstorable'
 
 /** What a call is to do. */
 export type CallDecision =
-  /** Run the function, then `complete` or `fail`. */
-  | { readonly kind: 'run'; readonly attempt: Attempt }
+  /** Run the function, then `complete` or `fail`. `around` is not the attempt's, or each turn of a job would keep all earlier ones in memory. */
+  | { readonly kind: 'run'; readonly attempt: Attempt; readonly around?: readonly Signalling[] }
   /** Return this instead, `undefined` too: a fresh copy of an earlier result. */
   | { readonly kind: 'replay'; readonly value: unknown }
   /** Throw this instead: an earlier final error, or why there is no result. */
@@ -36,15 +36,13 @@ export class Attempt {
   readonly handle: Operation
   /** It may have had its effect: under a hold, only a result ends it now. */
   isInDoubt = false
-  readonly #around: readonly Signalling[]
   #checkpoints: Checkpoints | undefined
   #ended = false
   #transaction: Promise<TransactionOutcome> | undefined
   #transacted: TransactionOutcome | undefined
 
-  constructor(claim: Claim, around: readonly Signalling[]) {
+  constructor(claim: Claim) {
     this.claim = claim
-    this.#around = around
     this.handle = new Handle(this)
   }
 
@@ -59,8 +57,8 @@ export class Attempt {
    *
    * @returns why the function must not start; `undefined`, at once, if it may
    */
-  withdrawIfLate(): Promise<Error> | undefined {
-    const end = earlyEndOf([this.claim.lease, ...this.#around])
+  withdrawIfLate(around: readonly Signalling[] = []): Promise<Error> | undefined {
+    const end = earlyEndOf([this.claim.lease, ...around])
     return end && this.giveBack().then(() => end)
   }
 

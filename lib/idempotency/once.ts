@@ -58,7 +58,7 @@ export async function runOnce<R>(plan: Plan, input: CallInput, fn: (operation: O
       return await runWithin(begun.handle, () => fn(begun.handle))
     case 'run': {
       const { attempt } = begun
-      const late = attempt.withdrawIfLate()
+      const late = attempt.withdrawIfLate(begun.around)
       if (late !== undefined) throw await late
       let value: Awaited<R>
       try {
@@ -96,7 +96,7 @@ export async function beginOperation(plan: Plan, input: CallInput): Promise<Call
   const found = await begin(call)
   switch (found.kind) {
     case 'claimed':
-      return started(new Attempt(found.claim, around), around)
+      return started(new Attempt(found.claim), around)
     case 'completed':
       return recall(found.result, plan.codec, call.key)
     case 'unavailable':
@@ -108,8 +108,9 @@ async function started(attempt: Attempt, around: readonly Signalling[]): Promise
   const { call, started } = attempt.claim
   const decide = call.plan.reconcile
   const decision: CallDecision = decide && started.crashed ? await reconcile(attempt, decide) : { kind: 'run', attempt }
-  const end = decision.kind === 'run' && earlyEndOf(around)
-  if (!end) return decision
+  if (decision.kind !== 'run') return decision
+  const end = earlyEndOf(around)
+  if (!end) return { ...decision, around }
   await attempt.giveBack()
   throw end
 }

@@ -143,7 +143,7 @@ async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStar
       return
     case 'run': {
       const { attempt } = begun
-      const late = attempt.withdrawIfLate()
+      const late = attempt.withdrawIfLate(begun.around)
       if (late !== undefined) throw await late
       try {
         refuseStream(await runWithin(attempt.handle, handle))

@@ -60,7 +60,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, answ
     case 'unprotected':
       return await runWithin(begun.handle, run)
     case 'run':
-      return begun.attempt.withdrawIfLate()?.then(refuse) ?? finish(begun.attempt, { answers, run, refuse, settings })
+      return begun.attempt.withdrawIfLate(begun.around)?.then(refuse) ?? finish(begun.attempt, { answers, run, refuse, settings })
   }
 }
 
