@@ -93,7 +93,9 @@ export async function beginOperation(plan: Plan, input: CallInput): Promise<Call
   const around = leasesAround(input.context ?? findContext(input.args))
   const earlier = plan.predecessor && (await consult(call, plan.predecessor, input.args))
   if (earlier) return earlier
-  const found = await begin(call)
+  const beginning = begin(call)
+  plan.store.onOperation?.(beginning.then((found) => (found.kind === 'claimed' ? found.claim.over : undefined)))
+  const found = await beginning
   switch (found.kind) {
     case 'claimed':
       return started(new Attempt(found.claim), around)

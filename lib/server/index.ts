@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { Worker } from 'node:worker_threads'
 import { AlonceError, configInvalid } from '../errors.ts'
+import { closerOf } from '../stores/closing.ts'
 import { type RaftStore, raftStore } from '../stores/raft/store.ts'
 import { type RaftNodeOptions, type ServerEvent, type ServerSettings, serverSettings } from './options.ts'
 import type { RunningServer } from './server.ts'
@@ -16,7 +17,7 @@ export interface EmbeddedNode extends AsyncDisposable {
   readonly store: RaftStore
   /**
    * Answers the requests that it has, hands its leadership over, and frees port and folder. Until then the member keeps the process alive.
-   * It does not wait for your operations, whose results would be lost: stop it last.
+   * First it waits for operations that run on `store`, a minute at most; not for locks, nor for other clients: stop it last.
    */
   stop(): Promise<void>
 }
@@ -43,16 +44,13 @@ export async function startRaftNode(options: RaftNodeOptions = {}): Promise<Embe
   const report = (event: ServerEvent): void => void (async () => onEvent(event))().catch(() => warn(event))
   const start = worker ? startWorker : (await import('./server.ts')).startServer
   signal?.throwIfAborted()
-  const { address, stop } = await start(settings, report, signal).catch((error) => {
+  const { address, stop: stopServer } = await start(settings, report, signal).catch((error) => {
     throw signal?.aborted ? signal.reason : error
   })
   const tls = settings.tls && { ca: await readFile(settings.tls.ca, 'utf8') }
-  return {
-    address,
-    store: raftStore({ servers: [address], secret: settings.clientSecret, tls }),
-    stop,
-    [Symbol.asyncDispose]: stop,
-  }
+  const store = raftStore({ servers: [address], secret: settings.clientSecret, tls })
+  const stop = closerOf(store, stopServer)
+  return { address, store, stop, [Symbol.asyncDispose]: stop }
 }
 
 function warn({ event, message }: ServerEvent): void {

@@ -1,6 +1,7 @@
 import { readFileSync, realpathSync } from 'node:fs'
 import { readable, refuseUnknown } from '../check.ts'
 import { configInvalid } from '../errors.ts'
+import { closerOf } from './closing.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import type { Rows } from './rows/rows.ts'
 import { FileRows, messageOf, type SqliteDatabase } from './sqlite-rows.ts'
@@ -14,8 +15,8 @@ export interface SqliteOptions {
 export interface SqliteStoreOptions extends SqliteOptions, RowStoreOptions {}
 
 export interface SqliteStore extends Store {
-  /** Closes the file. */
-  close(): void
+  /** Closes the file, after running operations have ended. It waits a minute at most for them, and not for locks. */
+  close(): Promise<void>
 }
 
 /**
@@ -30,7 +31,8 @@ export interface SqliteStore extends Store {
 export function sqliteStore({ path, ...options }: SqliteStoreOptions): SqliteStore {
   refuseUnknown(options, 'sqliteStore', ['path', 'requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
   const rows = new FileRows(opened(path), options.runtime?.clock)
-  return Object.assign(rowStore(rows, options), { close: () => rows.close() })
+  const store = rowStore(rows, options)
+  return Object.assign(store, { close: closerOf(store, () => rows.close()) })
 }
 
 /** The rows alone, for a quorum whose processes all share this one file. @throws AlonceError `CONFIG_INVALID`, also when the file can't be opened */

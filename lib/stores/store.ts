@@ -50,6 +50,9 @@ export interface Store {
    */
   changed?(key: RecordKey, waiting: Waiting): Promise<void>
 
+  /** Hears of each call of an operation, with a promise that settles when it is over. For a store that can be closed. */
+  onOperation?: ((ended: Promise<unknown>) => void) | undefined
+
   /** The store's clock as this process knows it, without a request. `at`: a reading of our clocks. Default: read anew. */
   now(at?: ClockReading): Interval
 }

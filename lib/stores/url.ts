@@ -2,7 +2,7 @@ import { refuseUnknown } from '../check.ts'
 import { type Address, addressOf } from './address.ts'
 import type { CallOptions } from './call-options.ts'
 import { ifMissing, notInstalled } from './clients.ts'
-import { lateResultsOf } from './late-results.ts'
+import { closerOf } from './closing.ts'
 import type { Store } from './store.ts'
 
 export type OpenStoreOptions = CallOptions
@@ -10,8 +10,8 @@ export type OpenStoreOptions = CallOptions
 /** A store with the connections that it has made. */
 export interface OpenedStore extends Store, AsyncDisposable {
   /**
-   * Ends the connections, after results that are late (`completion-failed`) have arrived or their leases have ended. Idle connections do not
-   * keep the process alive, so most programs need not call it.
+   * Waits for running operations, a minute at most, and for late results (`completion-failed`) while their leases last; not for locks. Then
+   * it ends the connections. Idle ones do not keep the process alive, so most programs need not call it.
    */
   close(): Promise<void>
 }
@@ -28,7 +28,7 @@ export interface OpenedStore extends Store, AsyncDisposable {
 export async function openStore(url: string | undefined, options: OpenStoreOptions = {}): Promise<OpenedStore> {
   refuseUnknown(options, 'openStore', ['requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
   const { store, close: disconnect } = await opened(addressOf(url), options)
-  const close = (): Promise<void> => lateResultsOf(store).then(disconnect)
+  const close = closerOf(store, disconnect)
   return Object.assign(store, { close, [Symbol.asyncDispose]: close })
 }
 

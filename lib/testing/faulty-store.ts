@@ -80,6 +80,7 @@ export function faultyStore(inner: Store, options: FaultyStoreOptions = {}): Fau
     },
     // The caller's own connection has no wire of ours.
     within: inner.within,
+    onOperation: inner.onOperation,
     runtime,
     wire,
     now: () => inner.now(),

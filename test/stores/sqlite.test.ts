@@ -22,7 +22,7 @@ test('an operation that is done is done after a restart, too', async () => {
   const charge = async (): Promise<string> => {
     const store = sqliteStore({ path: join(folder, 'restart.db') })
     const charged = await withIdempotency({ store, operation: 'charge', key: 'p1' }, async () => Math.random().toString())
-    store.close()
+    await store.close()
     return charged
   }
   expect(await charge()).toBe(await charge())
@@ -55,7 +55,7 @@ test('L5 a lock whose lease ends in that turn is not handed out', async () => {
     runtime.wallOffsetMs += 120_000
   })
   await expect(acquireLock({ store, key: 'k', onEvent: () => undefined })).rejects.toMatchObject({ code: 'LEASE_EXPIRED' })
-  store.close()
+  await store.close()
 })
 
 test('that turn comes under the fake timers of an application’s tests, too', async () => {
@@ -65,7 +65,7 @@ test('that turn comes under the fake timers of an application’s tests, too', a
   await store.read(lockKey('k'))
   const calls = faked.mock.calls.length
   faked.mockRestore()
-  store.close()
+  await store.close()
   expect(calls).toBe(0)
 })
 
