@@ -302,8 +302,8 @@ function ownClient(config: DynamoDBClientConfig): Client {
     return asked.send(command).catch(async (error) => {
       if (asked !== client) throw error
       waitingSinceMs = undefined
-      // The SDK tells their end by this machine's clock, which may be behind.
-      if (!/^ExpiredToken/.test(error?.name)) throw error
+      // The SDK tells their end by this machine's clock, which may be behind, and knows nothing of a key that was revoked.
+      if (!/^(ExpiredToken|UnrecognizedClient)/.test(error?.name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
       await asked.config.credentials({ forceRefresh: true }).catch(() => undefined)
       if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY

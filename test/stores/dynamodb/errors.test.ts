@@ -83,16 +83,20 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_DENIED' })
   })
 
-  const refusingFirstKey = {
-    handle: async (request: { headers: { authorization: string } }) => {
-      const isOld = request.headers.authorization.includes('Credential=key1/')
-      const answer = Buffer.from(JSON.stringify(isOld ? coral('ExpiredTokenException', 'old') : {}))
-      const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
-      return { response: { statusCode: isOld ? 400 : 200, headers, body: answer } }
-    },
-  } as never
+  const refusingFirstKey = (refusal = 'ExpiredTokenException') =>
+    ({
+      handle: async (request: { headers: { authorization: string } }) => {
+        const isOld = request.headers.authorization.includes('Credential=key1/')
+        const answer = Buffer.from(JSON.stringify(isOld ? coral(refusal, 'old') : {}))
+        const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
+        return { response: { statusCode: isOld ? 400 : 200, headers, body: answer } }
+      },
+    }) as never
 
-  test('I40 credentials that have expired are read anew from their file', async ({ onTestFinished }) => {
+  test.for([
+    ['have expired', 'ExpiredTokenException'],
+    ['were revoked', 'UnrecognizedClientException'],
+  ])('I40 credentials that %s are read anew from their file', async ([, refusal], { onTestFinished }) => {
     const file = join(tmpdir(), `alonce-credentials-${randomUUID()}`)
     const issue = (id: string): void => writeFileSync(file, `[default]\naws_access_key_id=${id}\naws_secret_access_key=secret\n`)
     vi.stubEnv('AWS_SHARED_CREDENTIALS_FILE', file)
@@ -100,7 +104,10 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       vi.unstubAllEnvs()
       rmSync(file)
     })
-    const store = dynamodbStore({ tableName: 'alonce', clientConfig: { region: 'us-east-1', requestHandler: refusingFirstKey } })
+    const store = dynamodbStore({
+      tableName: 'alonce',
+      clientConfig: { region: 'us-east-1', requestHandler: refusingFirstKey(refusal) },
+    })
     issue('key1')
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     issue('key2')
@@ -112,7 +119,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     let issued = 0
     const expiration = new Date(Date.now() + 3_600_000)
     const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret', expiration })
-    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey })
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
     const store = dynamodbStore({ tableName: 'alonce', clientConfig })
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(await store.read(key)).toBeUndefined()
@@ -133,7 +140,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       clock: { monotonic: () => nowMs, wall: () => Date.now() },
       timer: { after: (ms, work) => systemRuntime.timer.after(ms && patienceMs, work) },
     }
-    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey })
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
     const store = dynamodbStore({ tableName: 'alonce', clientConfig, maxAttempts: 1, runtime })
     const readAt = (seconds: number, ms = PATIENCE_MS) => {
       ;[nowMs, patienceMs] = [seconds * 1000, ms]
