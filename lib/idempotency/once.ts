@@ -79,6 +79,8 @@ export interface CallInput {
   readonly args: readonly unknown[]
   /** Lambda's, or whatever else the host gives. Default: recognised among the arguments. */
   readonly context?: object | undefined
+  /** The leases around the call, from an entrance that has waited since it was called. */
+  readonly around?: readonly Signalling[] | undefined
 }
 
 /**
@@ -90,7 +92,7 @@ export interface CallInput {
 export async function beginOperation(plan: Plan, input: CallInput): Promise<CallDecision> {
   const call = identify(plan, input)
   if (call === undefined) return { kind: 'unprotected', handle: unprotectedHandle(plan, undefined) }
-  const around = leasesAround(input.context ?? findContext(input.args))
+  const around = input.around ?? leasesAround(input.context ?? findContext(input.args))
   const earlier = plan.predecessor && (await consult(call, plan.predecessor, input.args))
   if (earlier) return earlier
   const beginning = begin(call)

@@ -6,6 +6,7 @@ import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
 import { snapshotOf } from '../../idempotency/transact.ts'
+import { leasesAround } from '../../lease/around.ts'
 import { findContext, type LambdaContext, TimeLimit } from '../../lease/invocation.ts'
 import { readClock } from '../../stores/server-clock.ts'
 import type { BatchSettings, RecordFailure, RecordHandler } from './options.ts'
@@ -48,7 +49,8 @@ export async function runBatch<R, C extends LambdaContext>(
   const mayStart = (): boolean => limit.workLeftMs(readClock(clock)) > minRemainingMs
   // Before any handler runs, which may change its record.
   const identifiers = records.map((record) => identifierOf(batch.source, record))
-  const tasks = records.map((record) => taskOf(batch, record, context))
+  const call = { context, around: leasesAround(context) }
+  const tasks = records.map((record) => taskOf(batch, record, call))
   const verdicts = await runInOrder(tasks, { concurrency, mayStart })
   const failures = verdicts.flatMap((verdict, index): RecordFailure<R>[] => {
     if (verdict.as === 'done') return []
@@ -72,8 +74,10 @@ function recordsOf<R>(event: { readonly Records: readonly R[] }, own: string): r
   throw new AlonceError('CONFIG_INVALID', message, { option: 'event' })
 }
 
+type CallOf<C> = Pick<CallInput, 'around'> & { readonly context: C }
+
 /** Everything that identifies the record is fixed here, before any handler runs: what handlers do to records changes nothing. */
-function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch<R, C>, record: R, context: C): Task {
+function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch<R, C>, record: R, call: CallOf<C>): Task {
   if (typeof record !== 'object' || record === null) return { orderKeys: [], run: () => Promise.reject(malformed()) }
   const plan = fixedPlan(settings.plan, record)
   const group = source.group(record)
@@ -82,7 +86,8 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
     (orderKey) => orderKey !== undefined,
   )
   const known = source.isRetry(record) ? { ...plan, refusalFirst: refusalByReading } : plan
-  const run: Task['run'] = (mayStart) => runRecord(known, { args: [record], context, mayStart }, () => handler(record, context))
+  const run: Task['run'] = (mayStart) =>
+    runRecord(known, { ...call, args: [record], mayStart }, () => handler(record, call.context))
   return { orderKeys, run }
 }
 

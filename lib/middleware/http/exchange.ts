@@ -1,7 +1,7 @@
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
-import { beginOperation } from '../../idempotency/once.ts'
+import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan, Reconcile } from '../../idempotency/options.ts'
 import { snapshotOf } from '../../idempotency/transact.ts'
@@ -25,7 +25,7 @@ export interface Answers<A> {
   problem(problem: Problem): A
 }
 
-export interface Exchange<A> {
+export interface Exchange<A> extends Pick<CallInput, 'around'> {
   readonly asked: Asked
   readonly context: LambdaContext | undefined
   readonly answers: Answers<A>
@@ -35,7 +35,7 @@ export interface Exchange<A> {
 export const REPLAYED = 'Idempotency-Replayed'
 
 /** One request from begin to end: the way of events and of `Request`s. What the handler throws comes out unchanged. */
-export async function exchange<A>(settings: HttpSettings, { asked, context, answers, run }: Exchange<A>): Promise<A> {
+export async function exchange<A>(settings: HttpSettings, { asked, context, around, answers, run }: Exchange<A>): Promise<A> {
   const { plan } = settings
   if (asked.key.is === 'invalid') {
     reporter(plan, `once/${escapePart(plan.operation)}/?`)('rejected', { code: 'KEY_INVALID' })
@@ -48,7 +48,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, answ
   }
   let begun: CallDecision
   try {
-    begun = await beginOperation(finding(planFor(settings, asked), answers), { args: [asked.original], context })
+    begun = await beginOperation(finding(planFor(settings, asked), answers), { args: [asked.original], context, around })
   } catch (error) {
     return refuse(error)
   }

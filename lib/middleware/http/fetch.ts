@@ -1,5 +1,6 @@
 import { checkOnce, readable } from '../../check.ts'
 import { AlonceError } from '../../errors.ts'
+import { leasesAround } from '../../lease/around.ts'
 import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
@@ -28,8 +29,10 @@ export function fetchIdempotency<A extends unknown[]>(
   return async (request, ...rest) => {
     const run = async (): Promise<Response> => handler(request, ...rest)
     if (!settings.methods.has(request.method.toUpperCase())) return run()
+    const context = readable(() => findContext(rest))
+    const around = leasesAround(context)
     const seen = asked(await requestOf(request), request, settings.header)
-    return exchange(settings, { asked: seen, context: readable(() => findContext(rest)), answers, run })
+    return exchange(settings, { asked: seen, context, around, answers, run })
   }
 }
 

@@ -2,7 +2,8 @@ import { makeLocked, type Store, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
 import { World } from '../../support/world.ts'
 import { message } from '../batch/stage.ts'
 import { entrances } from '../idempotency/entrances.ts'
@@ -65,3 +66,39 @@ test.each(starts)(
     expect(started).toEqual(['a', 'b'])
   },
 )
+
+describe('L5 nothing starts when a lease around the call has ended during a wait of the entrance itself', () => {
+  const SHORT = { key: 'ledger', leaseMs: 1000, timeoutMs: 1000, onEvent: () => undefined }
+
+  test('a message that waits for its turn in a batch', async () => {
+    const world = new World()
+    const store = memoryStore({ runtime: world.client() })
+    const started: string[] = []
+    const credit = ({ messageId }: { messageId: string }) => {
+      started.push(messageId)
+      return sleep(store.runtime.timer, 700)
+    }
+    const batch = idempotentBatch(credit, {
+      store,
+      operation: 'credit',
+      key: (record) => record.messageId,
+      concurrency: 1,
+      onRecordFailure: () => undefined,
+    })
+    const Records = ['a', 'b', 'c', 'd'].map((id) => message(id, {}, id))
+    const context = { getRemainingTimeInMillis: () => 60_000 }
+    const { batchItemFailures } = await world.run(withLock({ store, ...SHORT }, () => batch({ Records }, context)))
+    expect(started).toEqual(['a', 'b'])
+    expect(batchItemFailures).toEqual([{ itemIdentifier: 'c' }, { itemIdentifier: 'd' }])
+  })
+
+  test('a request whose body comes slowly', async () => {
+    const world = new World()
+    const store = memoryStore({ runtime: world.client() })
+    const pay = fetchIdempotency(() => new Response('paid'), { store, operation: 'pay' })
+    const body = new ReadableStream({ start: (stream) => sleep(store.runtime.timer, 2000).then(() => stream.close()) })
+    const sent = { method: 'POST', headers: { 'Idempotency-Key': 'k' }, body, duplex: 'half' } as const
+    const answer = withLock({ store, ...SHORT }, () => pay(new Request('http://shop/pay', sent)))
+    await expect(world.run(answer)).rejects.toMatchObject({ code: 'LEASE_ENDED' })
+  })
+})
