@@ -14,6 +14,8 @@ export interface HttpHandler {
 /** The SDK's default. */
 const MAX_SOCKETS = 50
 
+const lines = new WeakMap<Agent, Map<string, Connections>>()
+
 /**
  * The sockets of a client, and the line for them. Node's agent has a line of its own, but does not tell when a request leaves it: a
  * request's time-out would run while it waits, and a thousand first calls at once would take a healthy store for one that is away.
@@ -57,6 +59,16 @@ export class Connections {
     next()
   }
 
+  /** The line of all clients that have these sockets, once a request has shown them: an agent's limit counts for each origin. */
+  sharedAt(origin: string | undefined): Connections {
+    const [agent] = this.#agents()
+    if (!agent || !origin) return this
+    const byOrigin = lines.get(agent) ?? new Map<string, Connections>()
+    const line = byOrigin.get(origin) ?? this
+    lines.set(agent, byOrigin.set(origin, line))
+    return line
+  }
+
   count<A>(answer: A): A {
     this.served++
     return answer
@@ -84,11 +96,11 @@ export class Connections {
   }
 }
 
-const shared = new WeakMap<HttpHandler, Connections>()
+const shared = new WeakMap<object, Connections>()
 
-/** Stores that have the same sockets stand in one line: each would take them all for its own. */
-export function connectionsOf(handler: HttpHandler | undefined): Connections {
-  const connections = (handler && shared.get(handler)) ?? new Connections(handler)
-  if (handler) shared.set(handler, connections)
+/** Stores that have the same client stand in one line from the start: each would take all its sockets for its own. */
+export function connectionsOf(config: { readonly requestHandler?: HttpHandler } | undefined): Connections {
+  const connections = (config && shared.get(config)) ?? new Connections(config?.requestHandler)
+  if (config) shared.set(config, connections)
   return connections
 }

@@ -50,10 +50,11 @@ export class RetryingSender {
   async deliver<Output>(request: Request, call: Call): Promise<Answer<Output>> {
     const { maxAttempts, tableName } = this.#settings
     this.#client ??= clientOf(this.#settings)
-    const { connections } = this.#client
     let cause: unknown
     let skewed = false
     for (let sending = 1; sending <= maxAttempts && call.remainingMs > 0; sending++) {
+      const client = this.#client
+      const { connections } = client
       const { served } = connections
       if (!(await connections.take(call))) {
         cause ??= new TimedOut('All connections to DynamoDB were busy')
@@ -64,7 +65,7 @@ export class RetryingSender {
       const log = new RequestLog(call, this.#clock)
       let output: unknown
       try {
-        output = await this.#send(this.#client, request, log)
+        output = await this.#send(client, request, log)
         if (log.isForeign && this.#clock.known) throw new Error('A proxy has answered, not DynamoDB')
       } catch (error) {
         if (log.isBroken) connections.dropIdle()
@@ -120,6 +121,8 @@ export class RetryingSender {
     } finally {
       cancel()
       connections.give()
+      const line = connections.sharedAt(log.origin)
+      if (line !== connections) this.#client = { transport, connections: line }
       // After a standstill an answer may be read before the timer that was due.
       if (log.call.at.monotonic > dueMs) log.call.excuseDelay(dueMs)
     }
@@ -165,6 +168,8 @@ export class RequestLog {
   isBroken = false
   /** The last response was not DynamoDB's, whose every one has a request id: a proxy answered, and its clock may be wrong. */
   isForeign = false
+  /** Where the last request went. */
+  origin: string | undefined
 
   constructor(call: Call, clock: TableClock) {
     this.call = call
@@ -177,8 +182,9 @@ export class RequestLog {
   }
 
   /** Makes an HTTP request, and notes it and the server's time in its reply. `request` gives raw responses, errors too. */
-  async note<R extends HandlerResult>(request: () => Promise<R>): Promise<R> {
+  async note<R extends HandlerResult>({ request: to }: HandlerArgs, request: () => Promise<R>): Promise<R> {
     const { call } = this
+    this.origin = to && `${to.hostname}:${to.port}`
     if (this.#requests > 0) {
       this.isRepeated ||= !this.#isRefused
       call.readClock()
@@ -221,13 +227,13 @@ interface Client {
 type Transport = (command: object, log: RequestLog) => Promise<unknown>
 
 /** The log goes with a command's input, under a symbol: no serializer looks at those. */
-const LOG = Symbol('log')
+const LOG: unique symbol = Symbol('log')
 interface LoggedInput {
   [LOG]?: RequestLog
 }
 interface HandlerArgs {
   readonly input: LoggedInput
-  readonly request: unknown
+  readonly request?: { readonly hostname: string; readonly port?: number }
 }
 /** As much of the SDK's middleware as we use. */
 type Middleware = (next: (args: HandlerArgs) => Promise<HandlerResult>) => (args: HandlerArgs) => Promise<HandlerResult>
@@ -256,15 +262,14 @@ const NO_RETRIES = { step: 'finalizeRequest', priority: 'high', name: 'retryMidd
 
 function clientOf({ client, clientConfig }: Settings): Client {
   if (!client) return ownClient(clientConfig)
-  const { config } = client as Partial<SdkClient>
-  return { transport: throughClient(client), connections: connectionsOf(config?.requestHandler) }
+  return { transport: throughClient(client), connections: connectionsOf((client as Partial<SdkClient>).config) }
 }
 
 /** The caller's client stays as it is: what we add, we add to each command. */
 export const throughClient =
   (client: CommandSender): Transport =>
   async (command, log) => {
-    ;(command as SdkCommand).middlewareStack?.add((next) => (args) => log.note(() => next(args)), INNERMOST)
+    ;(command as SdkCommand).middlewareStack?.add((next) => (args) => log.note(args, () => next(args)), INNERMOST)
     return client.send(command, { abortSignal: log.abort.signal })
   }
 
@@ -285,7 +290,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
     const log = args.input[LOG]
     if (!log) return next(args)
     waitingSinceMs = undefined
-    return log.note(() => requestHandler.handle(args.request, { abortSignal: log.abort.signal }))
+    return log.note(args, () => requestHandler.handle(args.request, { abortSignal: log.abort.signal }))
   }
   let client = sdkClient(config, noting)
   const { requestHandler } = client.config
@@ -310,7 +315,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
       throw error
     })
   }
-  return { transport, connections: connectionsOf(requestHandler) }
+  return { transport, connections: connectionsOf(client.config) }
 }
 
 function sdkClient(config: DynamoDBClientConfig, innermost: Middleware): SdkClient {

@@ -123,23 +123,57 @@ describe.each(clients)('%s', (_name, clientOptions) => {
   })
 })
 
-test('I55 stores that share a client, one for each tenant, share its line: a holder keeps its lock through their burst', async () => {
-  const world = new World()
-  const runtime = world.client()
-  const requestHandler = simulatedHandler(runtime, 200) as never
-  const client = new DynamoDBClient({ region: 'eu-central-1', credentials, requestHandler, maxAttempts: 1 })
-  const storeOf = (namespace: string) => dynamodbStore({ tableName: 'alonce', runtime, client, namespace })
-  const lock = await world.run(acquireLock({ store: storeOf('jobs'), key: 'job', leaseMs: 3000, onEvent: () => undefined }))
-  const stores = Array.from({ length: 30 }, (_, tenant) => storeOf(`tenant-${tenant}`))
-  const calls = stores.flatMap((store) =>
-    Array.from({ length: 30 }, (_, key) =>
-      withIdempotency({ store, operation: 'charge', key, onEvent: () => undefined }, () => 1),
-    ),
-  )
-  const outcomes = await world.run(Promise.allSettled(calls))
-  expect(lock.signal.reason).toBeUndefined()
-  expect(outcomes.filter(({ status }) => status === 'rejected')).toEqual([])
-})
+test.each(clients)(
+  'I55 %s: a region that is silent holds up no other, though they share an HTTP handler',
+  async (_, optionsOf) => {
+    const world = new World()
+    const runtime = world.client()
+    // An agent's limit counts for each host.
+    const [silent, healthy] = [simulatedHandler(runtime, 60_000), simulatedHandler(runtime, 10)]
+    const handle = (request: { hostname: string }, options: object) =>
+      (request.hostname.includes('us-east-1') ? silent : healthy).handle(request, options)
+    const requestHandler = { ...healthy, handle }
+    const storeIn = (region: string) =>
+      dynamodbStore({ tableName: 'alonce', runtime, ...optionsOf({ region, credentials, requestHandler }) })
+    const [away, near] = [storeIn('us-east-1'), storeIn('eu-central-1')]
+    const stuck = Promise.allSettled(Array.from({ length: 100 }, () => away.read(lockKey('job'))))
+    const startMs = world.now
+    await world.run(near.read(lockKey('job')))
+    expect(world.now - startMs).toBeLessThan(100)
+    await world.run(stuck)
+  },
+)
+
+test.each(['a client', 'an agent'])(
+  'I55 stores that share %s, one for each tenant, share its line: a holder keeps its lock through their burst',
+  async (shared) => {
+    const world = new World()
+    const runtime = world.client()
+    const handler = simulatedHandler(runtime, 200)
+    // Of `{ httpsAgent }`, each client makes a handler of its own.
+    const config = () => ({ region: 'eu-central-1', credentials, requestHandler: { ...handler } as never, maxAttempts: 1 })
+    const client = new DynamoDBClient(config())
+    const storeOf = (namespace: string) =>
+      dynamodbStore({
+        tableName: 'alonce',
+        runtime,
+        namespace,
+        ...(shared === 'a client' ? { client } : { clientConfig: config() }),
+      })
+    const lock = await world.run(acquireLock({ store: storeOf('jobs'), key: 'job', leaseMs: 3000, onEvent: () => undefined }))
+    const stores = Array.from({ length: 30 }, (_, tenant) => storeOf(`tenant-${tenant}`))
+    // Only its first request shows which sockets a client has.
+    if (shared === 'an agent') await world.run(Promise.all(stores.map((store) => store.read(lockKey('job')))))
+    const calls = stores.flatMap((store) =>
+      Array.from({ length: 30 }, (_, key) =>
+        withIdempotency({ store, operation: 'charge', key, onEvent: () => undefined }, () => 1),
+      ),
+    )
+    const outcomes = await world.run(Promise.allSettled(calls))
+    expect(lock.signal.reason).toBeUndefined()
+    expect(outcomes.filter(({ status }) => status === 'rejected')).toEqual([])
+  },
+)
 
 test('I55 on Cloudflare nobody waits in line: the requests that it drops would never give their places back', async () => {
   vi.stubGlobal('navigator', { userAgent: 'Cloudflare-Workers' })
