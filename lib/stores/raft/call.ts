@@ -10,6 +10,7 @@ import { type Failure, failureError } from './refusals.ts'
 export interface Server extends CallSettings {
   readonly link: Link
   readonly clock: ServerClock
+  readonly silence: Silence
 }
 
 /** Short, so that a call finds a server that has restarted. */
@@ -17,6 +18,22 @@ const FAILURE_MS = [25, 400] as const
 const MIN_PAUSE_MS = 5
 /** A timer that comes later than this was held up by the process itself. The answer may be there already. */
 const HELD_UP_MS = 100
+
+/**
+ * Calls that have little time left tell a silence only together. If each ended the connection by itself, a busy process would never get
+ * a new one through its handshake.
+ */
+export class Silence {
+  #since: { readonly heard: number; readonly ms: number } | undefined
+
+  /** A request has heard nothing between these times of the monotonic clock. */
+  isTooLong(heard: number, { fromMs, forMs }: { fromMs: number; forMs: number }, mostMs: number): boolean {
+    if (this.#since?.heard !== heard) this.#since = { heard, ms: fromMs }
+    const isTooLong = Math.max(0, fromMs - this.#since.ms) + forMs >= mostMs
+    if (isTooLong) this.#since = undefined
+    return isTooLong
+  }
+}
 
 /** One call of a store's method: its requests, and the pauses between them. */
 export class ServerCall extends Call {
@@ -71,8 +88,7 @@ export class ServerCall extends Call {
 
   /** A connection loses no single request. So while anything arrives, to wait is better than to send again. */
   #watch(silenceMs: number, onTimeout: (isSilent: boolean) => void): () => void {
-    const { link } = this.#server
-    const heardAtFirst = link.heard
+    const { link, silence } = this.#server
     let cancel: () => void
     const wait = (heard: number, isExcused: boolean): void => {
       const ms = Math.max(1, Math.min(silenceMs, this.remainingMs))
@@ -83,8 +99,7 @@ export class ServerCall extends Call {
         this.#excuseDownload(downloadedBytes)
         if (!isExcused && this.at.monotonic - dueMs > HELD_UP_MS) wait(link.heard, true)
         else if (link.heard !== heard && this.remainingMs > 0) wait(link.heard, false)
-        // The rest of a call's time may be too short to tell a silence.
-        else onTimeout(link.heard === (ms < silenceMs ? heardAtFirst : heard))
+        else onTimeout(link.heard === heard && silence.isTooLong(heard, { fromMs: dueMs - ms, forMs: ms }, silenceMs))
       })
     }
     wait(link.heard, false)

@@ -4,7 +4,7 @@ import type { ClockReading, Interval } from '../../records/time.ts'
 import { type Runtime, sleep } from '../../runtime.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store, Waiting } from '../store.ts'
-import { type Server, ServerCall } from './call.ts'
+import { type Server, ServerCall, Silence } from './call.ts'
 import { decodeRecord, decodeReply, encodeRequest } from './codec.ts'
 import { MAX_REQUEST_BYTES } from './frames.ts'
 import {
@@ -29,9 +29,9 @@ export class RaftClient implements Store {
   readonly runtime: Runtime
   readonly #server: Server
 
-  constructor(server: Omit<Server, 'clock'>) {
+  constructor(server: Omit<Server, 'clock' | 'silence'>) {
     this.runtime = server.runtime
-    this.#server = { ...server, clock: new ServerClock(server.runtime.clock, 1) }
+    this.#server = { ...server, clock: new ServerClock(server.runtime.clock, 1), silence: new Silence() }
   }
 
   now(at?: ClockReading): Interval {

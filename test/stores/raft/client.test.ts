@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { withIdempotency } from '../../../lib/index.ts'
+import type { RecordKey } from '../../../lib/records/record.ts'
 import { exactly } from '../../../lib/records/time.ts'
 import { callSettings } from '../../../lib/stores/call-options.ts'
 import { RaftClient } from '../../../lib/stores/raft/client.ts'
@@ -27,4 +28,25 @@ test.each([
   const store = new RaftClient({ ...callSettings({ runtime: world.client() }), link })
   const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
   expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe(expected)
+})
+
+function silentServer() {
+  const world = new World()
+  const resets: number[] = []
+  const startMs = world.now
+  const link: Link = { name: 'server', heard: 0, send: () => () => true, reset: () => void resets.push(world.now - startMs) }
+  const store = new RaftClient({ ...callSettings({ runtime: world.client() }), link })
+  return { world, resets, read: (timeoutMs: number) => store.read('key' as RecordKey, { timeoutMs }).catch(() => undefined) }
+}
+
+test('a call whose time is nearly over does not end a connection that others are waiting for', async () => {
+  const { world, resets, read } = silentServer()
+  await world.run(read(5))
+  expect(resets).toEqual([])
+})
+
+test('short calls replace a silent connection together, and each new one gets a whole second', async () => {
+  const { world, resets, read } = silentServer()
+  for (let call = 0; call < 35; call++) await world.run(read(100))
+  expect(resets).toEqual([1000, 2000, 3000])
 })
