@@ -119,10 +119,12 @@ export class TransactionRefusedError extends AlonceError {
 const MEMBERS = /^(TableName|Item|Key|(Update|Condition)Expression|Return\w+)$/
 
 /**
- * The unknown member of a write that has a text, or is named like a condition. The compiler does not always see it, and the SDK drops it: a misspelt
+ * The unknown member of a write that has a text, is named like a condition, or holds one. The compiler does not always see it, and the SDK drops it: a misspelt
  * condition would be none. Other unknown members may pass, since builders such as dynamodb-toolbox add their own.
  */
 export const misspeltIn = (write: object): string | undefined =>
   Object.entries(write).find(
-    ([member, value]) => !MEMBERS.test(member) && (typeof value === 'string' || /cond|expected/i.test(member)),
+    ([member, value]) =>
+      !MEMBERS.test(member) &&
+      (typeof value === 'string' || /cond|expected/i.test(member) || value?.ConditionExpression || value?.UpdateExpression),
   )?.[0]

@@ -74,6 +74,7 @@ describe('a fenced write', () => {
     ['an item that has the attribute', { TableName, Item: { fence: 3 } }, {}, 'attribute'],
     ['a misspelt condition, which the SDK would drop', { TableName, Key, ConditionExpresion: 'a = b' }, {}, 'ConditionExpresion'],
     ['the condition of another library', { TableName, Key, condition: { attr: 'a', exists: true } }, {}, 'condition'],
+    ['a condition that was not spread', { TableName, Key, onlyIfNew: { ConditionExpression: 'a = b' } }, {}, 'onlyIfNew'],
     ['an attribute without a name', { TableName, Key }, { attribute: '' }, 'attribute'],
   ])('%s is CONFIG_INVALID', (_, write, options, option) => {
     expect(() => fenced(write, fence, options)).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))

@@ -508,6 +508,16 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, ConditionExpression: 'attribute_exists(secret)' }],
       /"ConditionExpression" in item 0/,
     ],
+    [
+      'the condition of another library beside its write',
+      (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, condition: { attr: 'secret', exists: true } }],
+      /"condition" in item 0/,
+    ],
+    [
+      'a guard beside its write',
+      (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, guard: { ConditionCheck: { TableName } } }],
+      /"guard" in item 0/,
+    ],
     ['a key that is no object', (TableName) => [{ Delete: { TableName, Key: 'x' } }], /"Key" of item 0/],
     [
       'more than 4 MB',
