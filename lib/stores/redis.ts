@@ -58,7 +58,7 @@ export function redisStore({ client, prefix, ...options }: RedisStoreOptions): S
 /** The rows alone, for a quorum. @throws AlonceError `CONFIG_INVALID` */
 export function redisRows(options: RedisOptions): Rows {
   refuseUnknown(options, 'redisRows', ['client', 'prefix'])
-  return new HashRows(connection(options.client), shortText('prefix', options.prefix, 200) ?? 'alonce:')
+  return new HashRows(options.client, shortText('prefix', options.prefix, 200) ?? 'alonce:')
 }
 
 const LOOK = `local t = redis.call('TIME') local now = t[1] .. string.format('%03d', math.floor(t[2] / 1000))
@@ -93,13 +93,20 @@ interface Connection {
 /** One hash for each key, which Redis deletes by itself. */
 class HashRows implements Rows {
   readonly name = 'redis'
+  readonly followsCaller = false
+  readonly #client: RedisOptions['client']
   readonly #connection: Connection
   readonly #prefix: string
   readonly #watchers: Watcher[] = []
 
-  constructor(connection: Connection, prefix: string) {
-    this.#connection = connection
+  constructor(client: RedisOptions['client'], prefix: string) {
+    this.#client = client
+    this.#connection = connection(client)
     this.#prefix = prefix
+  }
+
+  get queue(): object {
+    return this.#client
   }
 
   watch(watcher: Watcher): void {

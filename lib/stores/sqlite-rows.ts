@@ -48,6 +48,7 @@ interface Columns {
 /** The connection must be its own: on a shared one, our transactions and the caller's would join, and take each other's writes back. */
 export class FileRows implements Rows {
   readonly name = 'sqlite'
+  readonly followsCaller = false
   readonly isSynchronous = true
   readonly #database: SqliteDatabase
   readonly #clock: Clock

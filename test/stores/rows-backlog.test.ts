@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
-import { sleep } from '../../lib/runtime.ts'
+import type { RecordKey } from '../../lib/records/record.ts'
+import { sleep, type Timer } from '../../lib/runtime.ts'
 import { Backlog, type Entry } from '../../lib/stores/rows/backlog.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
-import type { Rows } from '../../lib/stores/rows/rows.ts'
+import { type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
@@ -64,6 +65,60 @@ test.each([100, 20, 10])('I11 under %i payments a second, a stall loses no resul
   expect(await unrecorded(charged)).toEqual([])
 })
 
+/** Ten connections, and a line whose waiters are dropped after a second, as in `pg` with `connectionTimeoutMillis`. */
+function droppingPool(timer: Timer) {
+  const line = new Set<() => void>()
+  let free = 10
+  return async <T>(request: () => Promise<T>): Promise<T> => {
+    if (free > 0) free--
+    else
+      await new Promise<void>((resolve, reject) => {
+        line.add(resolve)
+        timer.after(1000, () => line.delete(resolve) && reject(unanswered('pool', new Error('timeout'), true)))
+      })
+    try {
+      return await request()
+    } finally {
+      const [next] = line
+      if (next && line.delete(next)) next()
+      else free++
+    }
+  }
+}
+
+test.each([
+  { perSecond: 12, writeMs: 300, stallMs: 4000 },
+  { perSecond: 10, writeMs: 300, stallMs: 2000 },
+  { perSecond: 50, writeMs: 300, stallMs: 0 },
+])('I11 a pool that drops its waiters costs no lock and no result: %o', async ({ perSecond, writeMs, stallMs }) => {
+  const world = new World()
+  const runtime = world.client()
+  const database = new MemoryRows(() => world.now)
+  const pooled = droppingPool(runtime.timer)
+  const stallsAtMs = world.now + 5000
+  const take = (ms: number) =>
+    sleep(runtime.timer, ms + (world.now < stallsAtMs ? 0 : Math.max(0, stallsAtMs + stallMs - world.now)))
+  const rows: Rows = {
+    name: 'pool',
+    load: (key) => pooled(() => take(1).then(() => database.load(key))),
+    swap: (...swap) => pooled(() => take(writeMs).then(() => database.swap(...swap))),
+  }
+  const store = rowStore(rows, { runtime })
+  const told: string[] = []
+  const onEvent = ({ event }: { event: string }) => void told.push(event)
+  const count = (event: string): number => told.filter((one) => one === event).length
+  for (let key = 0; key < 5; key++) void withLock({ store, key, onEvent }, () => sleep(runtime.timer, 80_000))
+  for (let key = 0; key < 75 * perSecond; key++) {
+    withIdempotency({ store, operation: 'pay', key, onEvent }, () => sleep(runtime.timer, 1000)).catch(() => undefined)
+    await world.advance(1000 / perSecond)
+  }
+  const completedMeanwhile = count('completed')
+  await world.advance(30_000)
+  expect(count('lost')).toBe(0)
+  expect(count('completed')).toBe(count('started'))
+  expect(completedMeanwhile).toBeGreaterThan(300)
+})
+
 test('requests that the client never settles keep nothing out once the database answers again', async () => {
   const { world, client, charged, pay } = stage()
   client.loses = true
@@ -119,4 +174,33 @@ test('once many requests were given up, those of what has begun have places that
     Array.from({ length: 200 }, () => backlog.admit({ key: 'k', chars: 0, isNew }, 2000)).filter(Boolean).length
   expect(admitted(true)).toBeGreaterThan(10)
   expect(admitted(false)).toBeGreaterThan(10)
+})
+
+test('I11 forty stores on one client send it no more at once than one does', async () => {
+  const peakOf = async (count: number): Promise<number> => {
+    const world = new World()
+    const runtime = world.client()
+    const database = new MemoryRows(() => world.now)
+    const client = { open: 0, peak: 0 }
+    const slowly = async <T>(request: () => Promise<T>): Promise<T> => {
+      client.peak = Math.max(client.peak, ++client.open)
+      await sleep(runtime.timer, 20)
+      client.open--
+      return request()
+    }
+    const rows = (): Rows => ({
+      name: 'pool',
+      queue: client,
+      load: (key) => slowly(() => database.load(key)),
+      swap: (...swap) => slowly(() => database.swap(...swap)),
+    })
+    const stores = Array.from({ length: count }, () => rowStore(rows(), { runtime }))
+    await world.run(
+      Promise.all(
+        stores.flatMap((store) => Array.from({ length: 2000 / count }, (_, key) => store.read(`k${key}` as RecordKey))),
+      ),
+    )
+    return client.peak
+  }
+  expect(await peakOf(40)).toBe(await peakOf(1))
 })

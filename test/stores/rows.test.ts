@@ -27,6 +27,7 @@ async function setUp(replaced: (rows: MemoryRows) => Partial<Rows> = () => ({}))
   const other = replaced(rows)
   const wired: Rows = {
     name: 'rows',
+    followsCaller: false,
     load: (...given) => {
       sent.push('load')
       return rows.load(...given)
@@ -169,7 +170,7 @@ test('V1 tenants whose rows have the same key and version: a release of one free
   const world = new World()
   const [first, second] = [new MemoryRows(() => world.now), new MemoryRows(() => world.now)]
   let rows = first
-  const chosen: Rows = { name: 'rows', followsCaller: true, load: (key) => rows.load(key), swap: (...swap) => rows.swap(...swap) }
+  const chosen: Rows = { name: 'rows', load: (key) => rows.load(key), swap: (...swap) => rows.swap(...swap) }
   const store = rowStore(chosen, { runtime: world.client() })
   await world.run(store.execute(acquire('a')))
   await world.advance(1)

@@ -7,6 +7,7 @@ export const EVER = Number.MAX_SAFE_INTEGER
 /** Rows in this process's memory, with a clock in the test's hands. */
 export class MemoryRows implements Rows {
   readonly name: string
+  readonly followsCaller = false
   readonly #nowMs: () => number
   #rows = new Map<string, Row>()
 

@@ -57,6 +57,7 @@ class PostgresRows implements Rows {
   readonly name = 'postgres'
   readonly followsCaller: boolean
   readonly isSynchronous: boolean
+  readonly #client: PostgresClient
   readonly #hidesTransactions: boolean
   readonly #watchers: Watcher[] = []
   readonly #ask: Ask
@@ -66,6 +67,7 @@ class PostgresRows implements Rows {
   #isFailing = false
 
   constructor(client: PostgresClient, sql: Statements) {
+    this.#client = client
     this.#ask = askOf(client)
     this.followsCaller = !takesBatches(client)
     this.isSynchronous = isPglite(client)
@@ -74,6 +76,11 @@ class PostgresRows implements Rows {
     // Apart: an insert may have to wait, and must not keep the rows of updates locked meanwhile.
     const of = (kind: Write) => new Batches((swaps: readonly Swap[]) => this.#write(kind, swaps), systemDefer)
     this.#batches = takesBatches(client) ? { insert: of('insert'), update: of('update') } : undefined
+  }
+
+  /** One that follows its caller may have a pool for each tenant. */
+  get queue(): object | undefined {
+    return this.followsCaller ? undefined : this.#client
   }
 
   watch(watcher: Watcher): void {

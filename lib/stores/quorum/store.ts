@@ -135,6 +135,7 @@ export class QuorumRows implements Rows {
   readonly name: string
   readonly maxBodyBytes: number
   readonly maxRetainMs: number
+  readonly followsCaller = false
   readonly isSynchronous: boolean
   readonly #quorum: Quorum & { readonly clock: MajorityClock }
   /** Who changed a key last may do so again in one round trip. */

@@ -9,6 +9,8 @@ const HEAVY = MAX_WEIGHT / 2
 const CHARS_PER_REQUEST = 10_000
 /** How long the limit stays after the last request that was given up, in milliseconds. */
 const WARY_MS = 10_000
+/** A write that is answered in time makes up for so many requests that the client has dropped: those may be another shard's. */
+const DROPS_PER_ANSWER = 10
 /** One request in this time passes in any case, in milliseconds: a client may never settle what it has lost. */
 const PROBE_MS = 1000
 /** And a small one under a key that has not hung: it may be another shard's. */
@@ -24,6 +26,8 @@ interface Request {
 export interface Entry {
   readonly key: string | undefined
   readonly weight: number
+  readonly sentAtMs: number
+  readonly isWrite: boolean
 }
 
 /**
@@ -36,6 +40,7 @@ export class Backlog {
   readonly #givenUp = new Set<Entry>()
   #weight = 0
   #givenUpWeight = 0
+  #droppedWeight = 0
   #served = { weight: 0, atMs: 0 }
   #waryUntilMs = Number.NEGATIVE_INFINITY
   #probeAtMs = Number.NEGATIVE_INFINITY
@@ -45,7 +50,12 @@ export class Backlog {
   admit(request: Request, nowMs: number): Entry | undefined {
     const isFull = nowMs < this.#waryUntilMs && this.#weight >= this.#limit(nowMs) / (request.isNew ? 2 : 1)
     if (isFull && !this.#takeForProbe(request, nowMs)) return undefined
-    const entry = { key: request.key, weight: Math.min(HEAVY, 1 + Math.floor(request.chars / CHARS_PER_REQUEST)) }
+    const entry = {
+      key: request.key,
+      weight: Math.min(HEAVY, 1 + Math.floor(request.chars / CHARS_PER_REQUEST)),
+      sentAtMs: nowMs,
+      isWrite: request.chars > 0,
+    }
     this.#awaited.add(entry)
     this.#weight += entry.weight
     return entry
@@ -83,13 +93,25 @@ export class Backlog {
   answered(entry: Entry, nowMs: number): void {
     this.#served = { weight: this.#servedLately(nowMs) + entry.weight, atMs: nowMs }
     if (this.#awaited.has(entry)) {
+      // Not a read: it may just get through a queue in which every write comes too late.
+      if (entry.isWrite) this.#droppedWeight = Math.max(0, this.#droppedWeight - DROPS_PER_ANSWER * entry.weight)
       if (this.#givenUpWeight >= HEAVY) this.#waryUntilMs = Number.NEGATIVE_INFINITY
-      for (const earlier of this.#givenUp) this.remove(earlier)
+      for (const earlier of this.#givenUp) this.#remove(earlier)
     }
-    this.remove(entry)
+    this.#remove(entry)
   }
 
-  remove(entry: Entry): void {
+  /** A client with a time-out of its own drops what has waited too long. Its queue stays so long then that no answer comes in time. */
+  failed(entry: Entry, nowMs: number): void {
+    if (nowMs - entry.sentAtMs >= QUEUE_MS) this.#droppedWeight += entry.weight
+    if (this.#droppedWeight >= MAX_WEIGHT) {
+      this.#droppedWeight = 0
+      this.#waryUntilMs = nowMs + WARY_MS
+    }
+    this.#remove(entry)
+  }
+
+  #remove(entry: Entry): void {
     if (this.#givenUp.delete(entry)) this.#givenUpWeight -= entry.weight
     else if (!this.#awaited.delete(entry)) return
     this.#weight -= entry.weight

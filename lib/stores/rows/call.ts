@@ -183,7 +183,7 @@ export class RowsCall {
     const { rows, runtime, backlog } = this.#connection
     answer.then(
       () => backlog.answered(entry, runtime.clock.monotonic()),
-      () => backlog.remove(entry),
+      () => backlog.failed(entry, runtime.clock.monotonic()),
     )
     return new Promise((resolve, reject) => {
       let cancel = (): void => undefined

@@ -54,6 +54,23 @@ function afterFailure(known: Known | undefined, { type }: Command, error: unknow
   return known && !mustLook ? { ...known, isFresh: false } : undefined
 }
 
+interface Limits {
+  readonly runtime: Runtime
+  readonly line: Line
+  readonly backlog: Backlog
+}
+
+const limitsByQueue = /* @__PURE__ */ new WeakMap<object, Limits>()
+
+/** If each of many stores took its pool for its own, together they would crowd out all renewals. */
+function limitsOf(rows: Rows, runtime: Runtime): Limits {
+  const queue: object = Object(rows.queue)
+  const known = limitsByQueue.get(queue)
+  const limits = known?.runtime === runtime ? known : { runtime, line: new Line(), backlog: new Backlog() }
+  limitsByQueue.set(queue, limits)
+  return limits
+}
+
 class RowStore implements Store {
   readonly name: string
   readonly capabilities: Capabilities
@@ -61,7 +78,7 @@ class RowStore implements Store {
   readonly within: Store['within']
   readonly #connection: Connection
   readonly #turns: Turns
-  readonly #line = new Line()
+  readonly #line: Line
   readonly #seen: LastSeen
 
   constructor(rows: Rows, options: RowStoreOptions) {
@@ -79,8 +96,10 @@ class RowStore implements Store {
     this.runtime = runtime
     const activity = new Activity(runtime.clock)
     rows.watch?.((rest) => activity.note(rest))
-    this.#connection = { rows, clock, activity, backlog: new Backlog(), ...settings }
-    this.#seen = new LastSeen(rows.followsCaller ?? false)
+    const { line, backlog } = limitsOf(rows, runtime)
+    this.#line = line
+    this.#connection = { rows, clock, activity, backlog, ...settings }
+    this.#seen = new LastSeen(rows.followsCaller ?? true)
     this.#turns = new Turns(runtime.timer)
     if (rows.within) {
       const within = rows.within.bind(rows)

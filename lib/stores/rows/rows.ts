@@ -16,7 +16,12 @@ export interface Rows {
   readonly maxBodyBytes?: number | undefined
   /** The longest `retainMs` that the rows can keep to, in milliseconds. Default: any. */
   readonly maxRetainMs?: number | undefined
-  /** The client may choose its database by who calls it: what one caller has seen then says nothing to another. */
+  /** The pool or connection in which its requests wait. Stores with the same one share its limits. Default: one of its own. */
+  readonly queue?: object | undefined
+  /**
+   * The client may choose its database by who calls it: what one caller has seen then says nothing to another. `false` saves a request
+   * for each lock; if that is wrong, a lock gets two holders. Default: `true`.
+   */
   readonly followsCaller?: boolean | undefined
   /** It answers without a turn of the event loop. The store then adds one: in a loop of calls, no lease would be renewed. */
   readonly isSynchronous?: boolean | undefined
