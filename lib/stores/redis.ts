@@ -105,8 +105,9 @@ class HashRows implements Rows {
     this.#prefix = prefix
   }
 
-  get queue(): object {
-    return this.#client
+  /** A cluster has one for each shard. */
+  get queue(): object | undefined {
+    return 'nodes' in this.#client ? undefined : this.#client
   }
 
   watch(watcher: Watcher): void {

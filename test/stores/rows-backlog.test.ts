@@ -90,34 +90,42 @@ test.each([
   { perSecond: 12, writeMs: 300, stallMs: 4000 },
   { perSecond: 10, writeMs: 300, stallMs: 2000 },
   { perSecond: 50, writeMs: 300, stallMs: 0 },
-])('I11 a pool that drops its waiters costs no lock and no result: %o', async ({ perSecond, writeMs, stallMs }) => {
-  const world = new World()
-  const runtime = world.client()
-  const database = new MemoryRows(() => world.now)
-  const pooled = droppingPool(runtime.timer)
-  const stallsAtMs = world.now + 5000
-  const take = (ms: number) =>
-    sleep(runtime.timer, ms + (world.now < stallsAtMs ? 0 : Math.max(0, stallsAtMs + stallMs - world.now)))
-  const rows: Rows = {
-    name: 'pool',
-    load: (key) => pooled(() => take(1).then(() => database.load(key))),
-    swap: (...swap) => pooled(() => take(writeMs).then(() => database.swap(...swap))),
-  }
-  const store = rowStore(rows, { runtime })
-  const told: string[] = []
-  const onEvent = ({ event }: { event: string }) => void told.push(event)
-  const count = (event: string): number => told.filter((one) => one === event).length
-  for (let key = 0; key < 5; key++) void withLock({ store, key, onEvent }, () => sleep(runtime.timer, 80_000))
-  for (let key = 0; key < 75 * perSecond; key++) {
-    withIdempotency({ store, operation: 'pay', key, onEvent }, () => sleep(runtime.timer, 1000)).catch(() => undefined)
-    await world.advance(1000 / perSecond)
-  }
-  const completedMeanwhile = count('completed')
-  await world.advance(30_000)
-  expect(count('lost')).toBe(0)
-  expect(count('completed')).toBe(count('started'))
-  expect(completedMeanwhile).toBeGreaterThan(300)
-})
+  { perSecond: 25, writeMs: 300, stallMs: 4000, leaseMs: 15_000 },
+  { perSecond: 50, writeMs: 400, stallMs: 4000, duplicates: 7 },
+])(
+  'I11 a pool that drops its waiters costs no lock and no result: %o',
+  async ({ perSecond, writeMs, stallMs, leaseMs, duplicates = 0 }) => {
+    const world = new World()
+    const runtime = world.client()
+    const database = new MemoryRows(() => world.now)
+    const pooled = droppingPool(runtime.timer)
+    const stallsAtMs = world.now + 5000
+    const take = (ms: number) =>
+      sleep(runtime.timer, ms + (world.now < stallsAtMs ? 0 : Math.max(0, stallsAtMs + stallMs - world.now)))
+    const rows: Rows = {
+      name: 'pool',
+      load: (key) => pooled(() => take(1).then(() => database.load(key))),
+      swap: (...swap) =>
+        pooled(() => take(database.peek(swap[0])?.version === swap[1] ? writeMs : 1).then(() => database.swap(...swap))),
+    }
+    const store = rowStore(rows, { runtime })
+    const told: string[] = []
+    const onEvent = ({ event }: { event: string }) => void told.push(event)
+    const count = (event: string): number => told.filter((one) => one === event).length
+    for (let key = 0; key < 5; key++) void withLock({ store, key, leaseMs, onEvent }, () => sleep(runtime.timer, 80_000))
+    for (let key = 0; key < 75 * perSecond; key++) {
+      withIdempotency({ store, operation: 'pay', key: key % 10 < duplicates ? -(key % 50) : key, onEvent }, () =>
+        sleep(runtime.timer, 1000),
+      ).catch(() => undefined)
+      await world.advance(1000 / perSecond)
+    }
+    const completedMeanwhile = count('completed')
+    await world.advance(30_000)
+    expect(count('lost')).toBe(0)
+    expect(count('completed')).toBe(count('started') + count('took-over'))
+    expect(completedMeanwhile).toBeGreaterThan(300)
+  },
+)
 
 test('requests that the client never settles keep nothing out once the database answers again', async () => {
   const { world, client, charged, pay } = stage()

@@ -4,6 +4,8 @@ import type { LockAcquire } from '../../lib/records/command.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { AlonceRecord } from '../../lib/records/record.ts'
 import { sleep } from '../../lib/runtime.ts'
+import { quorumRows } from '../../lib/stores/quorum/store.ts'
+import { redisRows } from '../../lib/stores/redis.ts'
 import { LastSeen } from '../../lib/stores/rows/last-seen.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
@@ -218,4 +220,27 @@ test('V4 what a process remembers of writes that a failover has lost overwrites 
   await world.advance(10)
   await world.run(withIdempotency({ ...options, store: rowStore(rows, { runtime: world.client() }) }, () => 'charged'))
   expect(await world.run(withIdempotency(options, () => 'charged again'))).toBe('charged')
+})
+
+test('rowStore refuses what belongs to the rows', () => {
+  expect(() => rowStore(new MemoryRows(() => 0), { queue: {} } as object)).toThrow(
+    expect.objectContaining({ code: 'CONFIG_INVALID', option: 'queue' }),
+  )
+})
+
+test('I11 stores on one client of Redis share its limits, but not on a cluster, where a shard may be away alone', () => {
+  const call = async (): Promise<unknown> => undefined
+  const [single, cluster] = [{ call }, { call, nodes: () => [] }]
+  expect([single, cluster].map((client) => redisRows({ client }).queue)).toEqual([single, undefined])
+})
+
+test('I11 quorums share their limits if all their members share their clients', () => {
+  const client = () => ({ call: async (): Promise<unknown> => undefined })
+  const [a, b, c] = [client(), client(), client()]
+  const queueOf = (...clients: (typeof a)[]) => quorumRows(clients.map((one) => redisRows({ client: one }))).queue
+  const cluster = { ...client(), nodes: () => [] }
+  expect(queueOf(a, b, c)).toBeDefined()
+  expect(queueOf(a, b, c)).toBe(queueOf(a, b, c))
+  expect(queueOf(a, b, c)).not.toBe(queueOf(a, b, client()))
+  expect(queueOf(a, b, cluster)).toBeUndefined()
 })

@@ -63,6 +63,7 @@ export function inVirtualTime(rows: Rows, world: World, prefix: string): Rows {
   }
   return {
     name: rows.name,
+    followsCaller: false,
     load: (key) => answer(rows.load(prefix + key)),
     swap: (key, version, next) => {
       const before = version === undefined ? undefined : version + aheadMs
@@ -81,6 +82,7 @@ export function wired(rows: Rows, wire: Wire): Rows {
     })
   return {
     name: rows.name,
+    followsCaller: false,
     load: (key) => send(wire.through('read', () => rows.load(key))),
     swap: (...swap) => send(wire.through(currentCommand(), () => rows.swap(...swap))),
   }

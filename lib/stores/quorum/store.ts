@@ -91,6 +91,7 @@ function watched(member: Rows): Rows {
     name: member.name,
     maxBodyBytes: member.maxBodyBytes,
     isSynchronous: member.isSynchronous,
+    queue: member.queue,
     load: (key) => member.load(key).catch(tell),
     swap: (...swap) => member.swap(...swap).catch(tell),
     purge: async (most) => member.purge?.(most) ?? 0,
@@ -120,6 +121,21 @@ async function isInOneOf(members: readonly Rows[], key: string): Promise<boolean
   return found.some((seen) => seen?.row !== undefined)
 }
 
+type Queues = WeakMap<object, Queues>
+const queues: Queues = /* @__PURE__ */ new WeakMap()
+
+/** The same object for all quorums whose members have the same queues, in the same order. */
+function queueOf(members: readonly Rows[]): object | undefined {
+  let branch = queues
+  for (const { queue } of members) {
+    if (!queue || Object(queue) !== queue) return undefined
+    const next = branch.get(queue) ?? new WeakMap()
+    branch.set(queue, next)
+    branch = next
+  }
+  return branch
+}
+
 /** It learns the time whenever a majority has answered. */
 class MajorityClock extends ServerClock {
   readonly watchers: Watcher[] = []
@@ -137,6 +153,7 @@ export class QuorumRows implements Rows {
   readonly maxRetainMs: number
   readonly followsCaller = false
   readonly isSynchronous: boolean
+  readonly queue: object | undefined
   readonly #quorum: Quorum & { readonly clock: MajorityClock }
   /** Who changed a key last may do so again in one round trip. */
   readonly #proposers = new Map<string, Proposer>()
@@ -146,6 +163,7 @@ export class QuorumRows implements Rows {
     const sizes = members.map(({ maxBodyBytes = Number.POSITIVE_INFINITY }) => maxBodyBytes).sort((a, b) => b - a)
     this.name = `quorum of ${members.map(({ name }) => name).join(', ')}`
     this.isSynchronous = members.filter(({ isSynchronous }) => isSynchronous).length >= majority
+    this.queue = queueOf(members)
     // What a majority can hold, and get within a round: what one member has accepted, every later round must take to the others first.
     const carried = LARGE_BODY + options.requestTimeoutMs * MIN_CHARS_PER_MS
     this.maxBodyBytes = Math.min((sizes[majority - 1] ?? 0) - HEAD_BYTES, carried)

@@ -9,8 +9,8 @@ const HEAVY = MAX_WEIGHT / 2
 const CHARS_PER_REQUEST = 10_000
 /** How long the limit stays after the last request that was given up, in milliseconds. */
 const WARY_MS = 10_000
-/** A write that is answered in time makes up for so many requests that the client has dropped: those may be another shard's. */
-const DROPS_PER_ANSWER = 10
+/** So many requests have come too late or were dropped, with no quick answer between: the queue is standing (as in CoDel, RFC 8289). */
+const MAX_OVERDUE = 20
 /** One request in this time passes in any case, in milliseconds: a client may never settle what it has lost. */
 const PROBE_MS = 1000
 /** And a small one under a key that has not hung: it may be another shard's. */
@@ -27,7 +27,6 @@ export interface Entry {
   readonly key: string | undefined
   readonly weight: number
   readonly sentAtMs: number
-  readonly isWrite: boolean
 }
 
 /**
@@ -40,7 +39,7 @@ export class Backlog {
   readonly #givenUp = new Set<Entry>()
   #weight = 0
   #givenUpWeight = 0
-  #droppedWeight = 0
+  #overdue = 0
   #served = { weight: 0, atMs: 0 }
   #waryUntilMs = Number.NEGATIVE_INFINITY
   #probeAtMs = Number.NEGATIVE_INFINITY
@@ -54,7 +53,6 @@ export class Backlog {
       key: request.key,
       weight: Math.min(HEAVY, 1 + Math.floor(request.chars / CHARS_PER_REQUEST)),
       sentAtMs: nowMs,
-      isWrite: request.chars > 0,
     }
     this.#awaited.add(entry)
     this.#weight += entry.weight
@@ -92,9 +90,9 @@ export class Backlog {
   /** An answer in time shows that those that were given up are not in the way. If it has overtaken many, they stand in no common queue. */
   answered(entry: Entry, nowMs: number): void {
     this.#served = { weight: this.#servedLately(nowMs) + entry.weight, atMs: nowMs }
-    if (this.#awaited.has(entry)) {
-      // Not a read: it may just get through a queue in which every write comes too late.
-      if (entry.isWrite) this.#droppedWeight = Math.max(0, this.#droppedWeight - DROPS_PER_ANSWER * entry.weight)
+    if (!this.#awaited.has(entry)) this.#noteOverdue(nowMs)
+    else {
+      if (nowMs - entry.sentAtMs < QUEUE_MS) this.#overdue = 0
       if (this.#givenUpWeight >= HEAVY) this.#waryUntilMs = Number.NEGATIVE_INFINITY
       for (const earlier of this.#givenUp) this.#remove(earlier)
     }
@@ -103,12 +101,14 @@ export class Backlog {
 
   /** A client with a time-out of its own drops what has waited too long. Its queue stays so long then that no answer comes in time. */
   failed(entry: Entry, nowMs: number): void {
-    if (nowMs - entry.sentAtMs >= QUEUE_MS) this.#droppedWeight += entry.weight
-    if (this.#droppedWeight >= MAX_WEIGHT) {
-      this.#droppedWeight = 0
-      this.#waryUntilMs = nowMs + WARY_MS
-    }
+    if (nowMs - entry.sentAtMs >= QUEUE_MS) this.#noteOverdue(nowMs)
     this.#remove(entry)
+  }
+
+  #noteOverdue(nowMs: number): void {
+    if (++this.#overdue < MAX_OVERDUE) return
+    this.#overdue = 0
+    this.#waryUntilMs = nowMs + WARY_MS
   }
 
   #remove(entry: Entry): void {

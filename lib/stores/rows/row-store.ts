@@ -1,3 +1,4 @@
+import { refuseUnknown } from '../../check.ts'
 import { isAlonceError } from '../../errors.ts'
 import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
@@ -82,6 +83,7 @@ class RowStore implements Store {
   readonly #seen: LastSeen
 
   constructor(rows: Rows, options: RowStoreOptions) {
+    refuseUnknown(options, 'rowStore', ['requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
     const settings = callSettings(options)
     const { runtime } = settings
     // Base64 makes four characters of three bytes.
