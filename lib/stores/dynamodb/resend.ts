@@ -31,6 +31,8 @@ class TimedOut extends Error {
 const MAX_PAUSE_MS = 800
 /** New credentials that take longer are taken for lost. */
 const CREDENTIALS_MS = 5000
+/** AWS takes seconds to learn of a new key, and a source such as Vault makes another each time it is asked. */
+const NEW_KEY_MS = 15_000
 
 /** Sends requests, again where that can help, within the bounds of a call. */
 export class RetryingSender {
@@ -286,6 +288,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
   let waitingSinceMs: number | undefined = Number.POSITIVE_INFINITY
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
+  let unknownAtMs = Number.NEGATIVE_INFINITY
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
@@ -308,7 +311,8 @@ function ownClient(config: DynamoDBClientConfig): Client {
       if (asked !== client) throw error
       waitingSinceMs = undefined
       // The SDK tells their end by this machine's clock, which may be behind, and knows nothing of a key that was revoked.
-      if (!/^(ExpiredToken|UnrecognizedClient)/.test(error?.name)) throw error
+      if (/^UnrecognizedClient/.test(error?.name) && nowMs - unknownAtMs > NEW_KEY_MS) unknownAtMs = nowMs
+      else if (!/^ExpiredToken/.test(error?.name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
       await asked.config.credentials({ forceRefresh: true }).catch(() => undefined)
       if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY

@@ -104,13 +104,16 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       vi.unstubAllEnvs()
       rmSync(file)
     })
+    let nowMs = 0
     const store = dynamodbStore({
       tableName: 'alonce',
       clientConfig: { region: 'us-east-1', requestHandler: refusingFirstKey(refusal) },
+      runtime: { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } },
     })
     issue('key1')
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     issue('key2')
+    if (refusal === 'UnrecognizedClientException') nowMs += 16_000
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(await store.read(key)).toBeUndefined()
   })
@@ -124,6 +127,17 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(await store.read(key)).toBeUndefined()
     expect(issued).toBe(2)
+  })
+
+  test('I40 a new key that AWS does not know yet is kept for a while: its source may make another each time', async () => {
+    let [issued, nowMs] = [0, 0]
+    const credentials = async () => ({ accessKeyId: 'key1', secretAccessKey: `secret${++issued}` })
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
+    const counts: number[] = []
+    for (nowMs of [0, 1000, 10_000, 20_000]) counts.push(await store.read(key).then(Number, () => issued))
+    expect(counts).toEqual([2, 2, 2, 3])
   })
 
   /** A store that has worked, and whose first credentials have ended. `next` says when the later ones come. */
