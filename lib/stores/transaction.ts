@@ -125,6 +125,10 @@ const MEMBERS = /^(TableName|Item|Key|(Update|Condition)Expression|Return\w+)$/
 export const misspeltIn = (write: object): string | undefined =>
   Object.entries(write).find(
     ([member, value]) =>
+      value !== undefined &&
       !MEMBERS.test(member) &&
-      (typeof value === 'string' || /cond|expected/i.test(member) || value?.ConditionExpression || value?.UpdateExpression),
+      (typeof value === 'string' ||
+        /cond|expected|guard|update/i.test(member) ||
+        value?.ConditionExpression ||
+        value?.UpdateExpression),
   )?.[0]

@@ -75,6 +75,8 @@ describe('a fenced write', () => {
     ['a misspelt condition, which the SDK would drop', { TableName, Key, ConditionExpresion: 'a = b' }, {}, 'ConditionExpresion'],
     ['the condition of another library', { TableName, Key, condition: { attr: 'a', exists: true } }, {}, 'condition'],
     ['a condition that was not spread', { TableName, Key, onlyIfNew: { ConditionExpression: 'a = b' } }, {}, 'onlyIfNew'],
+    ['an update of the old kind, which the SDK would drop', { TableName, Key, AttributeUpdates: {} }, {}, 'AttributeUpdates'],
+    ['a guard inside the write', { TableName, Key, guard: { ConditionCheck: {} } }, {}, 'guard'],
     ['an attribute without a name', { TableName, Key }, { attribute: '' }, 'attribute'],
   ])('%s is CONFIG_INVALID', (_, write, options, option) => {
     expect(() => fenced(write, fence, options)).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))

@@ -165,11 +165,8 @@ function actionOf(given: TransactItem, index: number): { action: (typeof ACTIONS
   if (typeof input?.TableName !== 'string' || input.TableName === '') {
     throw configInvalid('items', `must each name a table; item ${index} has no "TableName". Is an environment variable not set?`)
   }
-  const unknown =
-    misspeltIn(input) ??
-    Object.entries(given).find(
-      ([member, value]) => member !== action && value !== undefined && /Expression|cond|expected|guard/i.test(member),
-    )?.[0]
+  const beside = { ...given, [action]: undefined }
+  const unknown = misspeltIn(input) ?? misspeltIn(beside) ?? Object.keys(given).find((member) => member.includes('Expression'))
   if (unknown) throw configInvalid('items', `have an unknown "${unknown}" in item ${index}. Check its spelling.`)
   return { action, input: input as { TableName: string } }
 }

@@ -518,6 +518,11 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, guard: { ConditionCheck: { TableName } } }],
       /"guard" in item 0/,
     ],
+    [
+      'a condition beside its write that was not spread',
+      (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, once: { ConditionExpression: 'a = b' } }],
+      /"once" in item 0/,
+    ],
     ['a key that is no object', (TableName) => [{ Delete: { TableName, Key: 'x' } }], /"Key" of item 0/],
     [
       'more than 4 MB',
