@@ -38,10 +38,13 @@ export class Attempt {
   isInDoubt = false
   #checkpoints: Checkpoints | undefined
   #ended = false
+  #onEnd: (() => void) | undefined
   #transaction: Promise<TransactionOutcome> | undefined
   #transacted: TransactionOutcome | undefined
 
-  constructor(claim: Claim) {
+  /** `onEnd`: its end is sent and answered, which may be long after its lease. */
+  constructor(claim: Claim, onEnd?: () => void) {
+    this.#onEnd = onEnd
     this.claim = claim
     this.handle = new Handle(this)
   }
@@ -92,6 +95,17 @@ export class Attempt {
   /** Stops timers and aborts the signal; gives nothing back. For an invocation that ends while the function still runs. */
   stop(): void {
     this.claim.lease.finish('deadline')
+    if (!this.#ended) this.#tellEnd()
+  }
+
+  #endBy<T>(work: () => Promise<T>): Promise<T> {
+    this.#ended = true
+    return this.#onEnd ? work().finally(() => this.#tellEnd()) : work()
+  }
+
+  #tellEnd(): void {
+    this.#onEnd?.()
+    this.#onEnd = undefined
   }
 
   /** What the function has returned is still being read: the signal does not abort any more. */
@@ -105,9 +119,11 @@ export class Attempt {
    *
    * @throws AlonceError `OUTCOME_UNCERTAIN` when a newer attempt owns the record and has no outcome yet
    */
-  async complete(value: unknown, policy: ResultPolicy = this.#policyFor(value)): Promise<unknown> {
-    if (this.#ended) return value
-    this.#ended = true
+  complete(value: unknown, policy: ResultPolicy = this.#policyFor(value)): Promise<unknown> {
+    return this.#ended ? Promise.resolve(value) : this.#endBy(() => this.#complete(value, policy))
+  }
+
+  async #complete(value: unknown, policy: ResultPolicy): Promise<unknown> {
     if (policy === 'retry') this.claim.lease.look()
     if (this.claim.lease.end || policy === 'hold') this.isInDoubt = true
     // The function has not waited for `transact`, and so has not heard that nothing was written.
@@ -159,8 +175,10 @@ export class Attempt {
 
   /** Gives the record back, or stores the error, as the policy says. Never throws: throw your own error then. */
   async fail(error: unknown): Promise<void> {
-    if (this.#ended) return
-    this.#ended = true
+    if (!this.#ended) await this.#endBy(() => this.#fail(error))
+  }
+
+  async #fail(error: unknown): Promise<void> {
     const policy = this.claim.policyFor(error)
     if (policy === 'hold') this.isInDoubt = true
     const transacted = await this.#afterTransaction()
@@ -178,9 +196,7 @@ export class Attempt {
 
   /** The error is final, whatever the policy. Never throws. */
   async failForGood(error: unknown): Promise<void> {
-    if (this.#ended) return
-    this.#ended = true
-    await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
+    if (!this.#ended) await this.#endBy(() => this.#store(storedError(error), this.claim.startTiming())).catch(() => undefined)
   }
 
   async #storeError(error: unknown): Promise<void> {
@@ -191,10 +207,8 @@ export class Attempt {
 
   /** Gives the record back, whatever the policy: for a function that was never called. Never throws. */
   async giveBack(): Promise<void> {
-    if (this.#ended) return
-    this.#ended = true
     // A middleware may have taken steps.
-    await (this.#checkpoints ? this.#abandon() : this.#sendAbandon())
+    if (!this.#ended) await this.#endBy(() => (this.#checkpoints ? this.#abandon() : this.#sendAbandon()))
   }
 
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */

@@ -1,3 +1,4 @@
+import { AlonceError } from '../errors.ts'
 import { sleep } from '../runtime.ts'
 import { lateResultsOf } from './late-results.ts'
 import type { Store } from './store.ts'
@@ -6,26 +7,31 @@ import type { Store } from './store.ts'
 const MAX_WAIT_MS = 60_000
 
 /**
- * Makes the store hear of its operations, and gives a `close` that lets them end first: one whose result can't be stored runs again.
+ * Gives a `close` that admits no new operations and lets the running ones end first: one whose result can't be stored runs again.
  * If there are none, it disconnects in the same turn.
  */
 export function closerOf(store: Store, disconnect: () => void | Promise<void>): () => Promise<void> {
-  const running = new Set<Promise<unknown>>()
-  const delivered = (): Promise<void> => lateResultsOf(store)
-  store.onOperation = (ended) => {
-    const entry: Promise<unknown> = ended.then(delivered, delivered).then(() => running.delete(entry))
-    running.add(entry)
+  const drained = new AbortController()
+  let running = 0
+  let isClosing = false
+  let closed: Promise<void> | undefined
+  store.admit = (isInner) => {
+    if (isClosing && (!isInner || drained.signal.aborted))
+      throw new AlonceError('STORE_UNAVAILABLE', 'The store was closed, and nothing has run. Call again on an open one.', {
+        maybeApplied: false,
+      })
+    running++
+    return () => {
+      if (--running === 0 && isClosing) drained.abort()
+    }
   }
-  const drain = async (): Promise<void> => {
-    const drained = new AbortController()
-    let isOver = false
-    const timeUp = sleep(store.runtime.timer, MAX_WAIT_MS, drained.signal).then(() => (isOver = true))
-    while (running.size > 0 && !isOver) await Promise.race([Promise.all(running), timeUp])
+  const close = async (): Promise<void> => {
+    isClosing = true
+    const mustWait = running > 0
+    if (mustWait) await sleep(store.runtime.timer, MAX_WAIT_MS, drained.signal)
     drained.abort()
-    await delivered()
-  }
-  return async () => {
-    if (running.size > 0) await drain()
+    if (mustWait) await lateResultsOf(store)
     await disconnect()
   }
+  return () => (closed ??= close())
 }

@@ -50,8 +50,13 @@ export interface Store {
    */
   changed?(key: RecordKey, waiting: Waiting): Promise<void>
 
-  /** Hears of each call of an operation, with a promise that settles when it is over. For a store that can be closed. */
-  onOperation?: ((ended: Promise<unknown>) => void) | undefined
+  /**
+   * For a store that can be closed: asked before an operation begins. What it returns is called once, when the operation needs the store
+   * no more. `isInner`: a running one has called it.
+   *
+   * @throws AlonceError `STORE_UNAVAILABLE` once `close()` was called
+   */
+  admit?: ((isInner: boolean) => (() => void) | undefined) | undefined
 
   /** The store's clock as this process knows it, without a request. `at`: a reading of our clocks. Default: read anew. */
   now(at?: ClockReading): Interval

@@ -80,7 +80,7 @@ export function faultyStore(inner: Store, options: FaultyStoreOptions = {}): Fau
     },
     // The caller's own connection has no wire of ours.
     within: inner.within,
-    onOperation: inner.onOperation,
+    admit: inner.admit,
     runtime,
     wire,
     now: () => inner.now(),

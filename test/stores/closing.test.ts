@@ -3,11 +3,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { type Store, withIdempotency } from '../../lib/index.ts'
+import { AlonceError, type Store, withIdempotency } from '../../lib/index.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { startRaftNode } from '../../lib/server/index.ts'
 import { sqliteStore } from '../../lib/stores/sqlite.ts'
 import { openStore } from '../../lib/stores/url.ts'
+import { faultyStore } from '../../lib/testing/faulty-store.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
 import { World } from '../support/world.ts'
 
@@ -34,18 +35,20 @@ const WAYS: readonly { name: string; missing?: unknown; open: Open }[] = [
 
 for (const { name, missing, open } of WAYS)
   describe.skipIf(missing)(name, () => {
-    test.each(['runs', 'has only asked to begin'])(
+    test.each(['runs', 'has only asked to begin', 'is past its timeoutMs'])(
       'I11 a payment that %s when the store is closed is replayed later',
       async (state) => {
         const folder = mkdtempSync(join(tmpdir(), 'alonce-closing-'))
         onTestFinished(() => rmSync(folder, { recursive: true }))
         const [store, close] = await open(folder)
         const [started, answered] = [Promise.withResolvers<void>(), Promise.withResolvers<string>()]
-        const paid = withIdempotency({ store, operation: 'pay', key: 1 }, () => {
-          started.resolve()
+        const timeoutMs = state === 'is past its timeoutMs' ? 300 : undefined
+        const paid = withIdempotency({ store, operation: 'pay', key: 1, timeoutMs, onEvent: () => undefined }, ({ signal }) => {
+          if (timeoutMs) signal.addEventListener('abort', () => started.resolve())
+          else started.resolve()
           return answered.promise
         })
-        if (state === 'runs') await started.promise
+        if (state !== 'has only asked to begin') await started.promise
         const closed = close()
         await Promise.race([started.promise, paid])
         await setImmediate()
@@ -73,11 +76,37 @@ describe('close', () => {
     return { world, store, pay, secondsToClose }
   }
 
-  test('I11 waits for operations that begin meanwhile', async () => {
+  test('I11 refuses new operations meanwhile and afterwards, even with run-unprotected', async () => {
     const { store, pay, secondsToClose } = await stage()
+    const options = { store, operation: 'pay', key: 'second', onStoreUnavailable: 'run-unprotected' } as const
+    const next = () => withIdempotency(options, () => 'ran').catch(({ code }) => code)
     void pay('first', 5000)
-    void sleep(store.runtime.timer, 4000).then(() => pay('second', 5000))
+    const meanwhile = sleep(store.runtime.timer, 4000).then(next)
+    expect(await secondsToClose()).toBe(5)
+    expect([await meanwhile, await next()]).toEqual(['STORE_UNAVAILABLE', 'STORE_UNAVAILABLE'])
+  })
+
+  test('I11 lets a running operation begin others', async () => {
+    const { store, pay, secondsToClose } = await stage()
+    const outer = withIdempotency({ store, operation: 'order', key: 1 }, async () => {
+      await sleep(store.runtime.timer, 4000)
+      await pay('inner', 5000)
+      return 'done'
+    })
     expect(await secondsToClose()).toBe(9)
+    expect(await outer).toBe('done')
+  })
+
+  test('I11 waits for a late result behind a wrapper', async () => {
+    const { world, store, secondsToClose } = await stage()
+    const backAtMs = world.now + 15_000
+    const execute: Store['execute'] = (command, options) =>
+      command.type === 'once.complete' && world.now < backAtMs
+        ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'away'))
+        : store.execute(command, options)
+    const wrapper: Store = { ...faultyStore(store), execute }
+    await world.run(withIdempotency({ store: wrapper, operation: 'pay', key: 1, onEvent: () => undefined }, () => 'first'))
+    expect(await secondsToClose()).toBeGreaterThanOrEqual(5)
   })
 
   test('waits a minute for a function that does not end', async () => {
