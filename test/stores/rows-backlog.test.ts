@@ -184,6 +184,30 @@ test('once many requests were given up, those of what has begun have places that
   expect(admitted(false)).toBeGreaterThan(10)
 })
 
+test.each(['failed', 'answered'] as const)('I11 requests that have %s too late at one moment are no standing queue', (end) => {
+  const backlog = new Backlog()
+  const send = (count: number, atMs: number) => Array.from({ length: count }, () => backlog.admit({ key: 'k', chars: 0 }, atMs))
+  const stalled = send(60, 0) as Entry[]
+  for (const entry of stalled) backlog.giveUp(entry, 1000)
+  for (const entry of stalled) backlog[end](entry, 1200)
+  expect(send(100, 3000)).not.toContain(undefined)
+})
+
+test.each([
+  ['given up by a caller that had little time left', 600, 100],
+  ['late now and then', 1200, 3000],
+])('I11 requests that were %s are no standing queue', (_, tookMs, everyMs) => {
+  const backlog = new Backlog()
+  let nowMs = 0
+  for (let count = 0; count < 40; count++) {
+    nowMs += everyMs
+    const entry = backlog.admit({ key: 'k', chars: 0 }, nowMs - tookMs) as Entry
+    backlog.giveUp(entry, nowMs)
+    backlog.answered(entry, nowMs)
+  }
+  expect(Array.from({ length: 100 }, () => backlog.admit({ key: 'k', chars: 0 }, nowMs))).not.toContain(undefined)
+})
+
 test('I11 forty stores on one client send it no more at once than one does', async () => {
   const peakOf = async (count: number): Promise<number> => {
     const world = new World()

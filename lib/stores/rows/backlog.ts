@@ -2,6 +2,8 @@
 const MAX_WEIGHT = 100
 /** A slower client gets what it has lately served in this time, in milliseconds: so long is its queue then (Little's law). */
 const QUEUE_MS = 500
+/** An answer that comes sooner is not late, in milliseconds, though its caller had no more time: it was held back, maybe by us. */
+const LATE_MS = 2 * QUEUE_MS
 const MIN_WEIGHT = 4
 /** No request weighs more, so that none shuts the others out alone. */
 const HEAVY = MAX_WEIGHT / 2
@@ -11,6 +13,8 @@ const CHARS_PER_REQUEST = 10_000
 const WARY_MS = 10_000
 /** So many requests have come too late or were dropped, with no quick answer between: the queue is standing (as in CoDel, RFC 8289). */
 const MAX_OVERDUE = 20
+/** And for so long, in milliseconds: after one stall many come at once, and a cluster fails all those of a dead shard together. */
+const STANDING_MS = 2000
 /** One request in this time passes in any case, in milliseconds: a client may never settle what it has lost. */
 const PROBE_MS = 1000
 /** And a small one under a key that has not hung: it may be another shard's. */
@@ -39,7 +43,7 @@ export class Backlog {
   readonly #givenUp = new Set<Entry>()
   #weight = 0
   #givenUpWeight = 0
-  #overdue = 0
+  #overdue = { count: 0, sinceMs: 0, lastMs: 0 }
   #served = { weight: 0, atMs: 0 }
   #waryUntilMs = Number.NEGATIVE_INFINITY
   #probeAtMs = Number.NEGATIVE_INFINITY
@@ -90,12 +94,12 @@ export class Backlog {
   /** An answer in time shows that those that were given up are not in the way. If it has overtaken many, they stand in no common queue. */
   answered(entry: Entry, nowMs: number): void {
     this.#served = { weight: this.#servedLately(nowMs) + entry.weight, atMs: nowMs }
-    if (!this.#awaited.has(entry)) this.#noteOverdue(nowMs)
-    else {
-      if (nowMs - entry.sentAtMs < QUEUE_MS) this.#overdue = 0
+    const tookMs = nowMs - entry.sentAtMs
+    if (this.#awaited.has(entry)) {
+      if (tookMs < QUEUE_MS) this.#overdue.count = 0
       if (this.#givenUpWeight >= HEAVY) this.#waryUntilMs = Number.NEGATIVE_INFINITY
       for (const earlier of this.#givenUp) this.#remove(earlier)
-    }
+    } else if (tookMs >= LATE_MS) this.#noteOverdue(nowMs)
     this.#remove(entry)
   }
 
@@ -106,8 +110,12 @@ export class Backlog {
   }
 
   #noteOverdue(nowMs: number): void {
-    if (++this.#overdue < MAX_OVERDUE) return
-    this.#overdue = 0
+    const run = this.#overdue
+    if (nowMs - run.lastMs > STANDING_MS) run.count = 0
+    if (run.count++ === 0) run.sinceMs = nowMs
+    run.lastMs = nowMs
+    if (run.count < MAX_OVERDUE || nowMs - run.sinceMs < STANDING_MS) return
+    run.count = 0
     this.#waryUntilMs = nowMs + WARY_MS
   }
 
