@@ -1,5 +1,5 @@
 import { DynamoDBClient, type DynamoDBClientConfig } from '@aws-sdk/client-dynamodb'
-import { AlonceError } from '../../errors.ts'
+import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Call } from '../call.ts'
 import type { TableClock } from './clock.ts'
 import { type Connections, connectionsOf, type HttpHandler } from './connections.ts'
@@ -82,6 +82,7 @@ export class RetryingSender {
         if (sending < maxAttempts && (await this.#pause(sending, call))) continue
         break
       }
+      if (log.isRefused && Object(output).$metadata?.httpStatusCode !== 200) throw fatal(swallowed(), call)
       if (request.writes && log.isUnsure) call.resent = true
       if (!this.#clock.known) throw undated()
       return connections.count({ refused: false, output: output as Output })
@@ -150,6 +151,10 @@ export const unavailable = (tableName: string, maybeApplied: boolean, cause: unk
     maybeApplied,
   })
 
+/** Every refused write would count as a grant. */
+const swallowed = (): AlonceError =>
+  configInvalid('client', 'has returned a value where DynamoDB refused. Let it throw the SDK’s errors.')
+
 const undated = (): AlonceError =>
   new AlonceError(
     'CONFIG_INVALID',
@@ -163,7 +168,7 @@ export class RequestLog {
   readonly abort: AbortController = new AbortController()
   #requests = 0
   /** The last request was not applied, says its answer. An internal error (5xx) does not say it, and a success may break off in its body. */
-  #isRefused = false
+  isRefused = false
   /** An earlier request than the last may have been applied. */
   isRepeated = false
   /** The last request went out, and no response came. */
@@ -188,11 +193,11 @@ export class RequestLog {
     const { call } = this
     this.origin = to && `${to.hostname}:${to.port}`
     if (this.#requests > 0) {
-      this.isRepeated ||= !this.#isRefused
+      this.isRepeated ||= !this.isRefused
       call.readClock()
     }
     this.#requests++
-    this.#isRefused = false
+    this.isRefused = false
     this.isBroken = true
     const sent = call.at
     call.onRequest()
@@ -202,7 +207,7 @@ export class RequestLog {
     const { statusCode = 0, headers = {} } = (result.response ?? {}) as RawResponse
     this.isForeign = header(headers, 'x-amzn-requestid') === undefined
     const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
-    this.#isRefused = isAnswered && statusCode >= 300
+    this.isRefused = isAnswered && statusCode >= 300
     if (isAnswered) this.#clock.observe({ stampMs: Date.parse(header(headers, 'date') ?? ''), sent, received })
     return result
   }
@@ -251,7 +256,7 @@ interface SdkCommand {
 interface SdkClient extends CommandSender {
   readonly middlewareStack: MiddlewareStack
   readonly config: {
-    credentials(options: { readonly forceRefresh: true }): Promise<unknown>
+    credentials(options: { readonly forceRefresh: boolean }): Promise<{ readonly accessKeyId: string }>
     readonly requestHandler: HttpHandler & { handle(request: unknown, options: object): Promise<HandlerResult> }
   }
 }
@@ -311,15 +316,27 @@ function ownClient(config: DynamoDBClientConfig): Client {
       if (asked !== client) throw error
       waitingSinceMs = undefined
       // The SDK tells their end by this machine's clock, which may be behind, and knows nothing of a key that was revoked.
-      if (/^UnrecognizedClient/.test(error?.name) && nowMs - unknownAtMs > NEW_KEY_MS) unknownAtMs = nowMs
+      const isUnknown = /^UnrecognizedClient/.test(error?.name) && nowMs - unknownAtMs > NEW_KEY_MS
+      if (isUnknown) unknownAtMs = nowMs
       else if (!/^ExpiredToken/.test(error?.name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
-      await asked.config.credentials({ forceRefresh: true }).catch(() => undefined)
+      if (!(await hasNewKey(asked)) && isUnknown) unknownAtMs = Number.NEGATIVE_INFINITY
       if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
       throw error
     })
   }
   return { transport, connections: connectionsOf(client.config) }
+}
+
+/** Asks the source of the credentials again. */
+async function hasNewKey({ config }: SdkClient): Promise<boolean> {
+  const keyOf = (forceRefresh: boolean) =>
+    config.credentials({ forceRefresh }).then(
+      ({ accessKeyId }) => accessKeyId,
+      () => undefined,
+    )
+  const [old, next = old] = await Promise.all([keyOf(false), keyOf(true)])
+  return next !== old
 }
 
 function sdkClient(config: DynamoDBClientConfig, innermost: Middleware): SdkClient {

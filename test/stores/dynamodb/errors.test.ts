@@ -75,6 +75,15 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(wire.sent).toHaveLength(1)
   })
 
+  test('L1 a client that turns errors into values grants no lock', async () => {
+    const [{ tableName }, real] = [await testTable(), new DynamoDBClient(localConfig())]
+    const send = (command: never, options: never) => real.send(command, options).catch((error) => ({ error }))
+    const store = dynamodbStore({ tableName, client: { send } as never })
+    const mine = { ...acquire, key: lockKey(randomUUID()) }
+    await store.execute(mine)
+    await expect(store.execute({ ...mine, owner: 'B' })).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
+  })
+
   test('no credentials at all: nothing is sent', async () => {
     const credentials = async (): Promise<never> => {
       throw Object.assign(new Error('Could not load credentials from any providers'), { name: 'CredentialsProviderError' })
@@ -104,16 +113,13 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       vi.unstubAllEnvs()
       rmSync(file)
     })
-    let nowMs = 0
     const store = dynamodbStore({
       tableName: 'alonce',
       clientConfig: { region: 'us-east-1', requestHandler: refusingFirstKey(refusal) },
-      runtime: { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } },
     })
     issue('key1')
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     issue('key2')
-    if (refusal === 'UnrecognizedClientException') nowMs += 16_000
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(await store.read(key)).toBeUndefined()
   })
@@ -131,7 +137,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
 
   test('I40 a new key that AWS does not know yet is kept for a while: its source may make another each time', async () => {
     let [issued, nowMs] = [0, 0]
-    const credentials = async () => ({ accessKeyId: 'key1', secretAccessKey: `secret${++issued}` })
+    const credentials = async () => ({ accessKeyId: `key1/${++issued}`, secretAccessKey: 'secret' })
     const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
     const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
     const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
