@@ -170,6 +170,17 @@ describe('members that fail', () => {
     expect(performance.now() - since).toBeLessThan(30_000)
   })
 
+  test('a member that was closed has not lost its data', async () => {
+    const warning = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const [a, b] = three() as [MemoryRows, MemoryRows]
+    const closed = sqliteRows({ path: ':memory:' })
+    await closed.load('k')
+    closed.close()
+    warning.mockClear()
+    await withLock({ store: quorumStore([a, closed, b]), key: 'k' }, () => undefined)
+    expect(warning.mock.calls).toEqual([['alonce: the quorum has to do without sqlite: SQLite: database is not open.']])
+  })
+
   test('what somebody has to mend is told: once by a warning, and by the error where a majority has it', async () => {
     const warning = vi.spyOn(process, 'emitWarning').mockReturnValue()
     const [a, b] = three() as [MemoryRows, MemoryRows]

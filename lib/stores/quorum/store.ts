@@ -80,7 +80,9 @@ const missingMember = ({ code, message, cause }: AlonceError): AlonceError =>
 function watched(member: Rows): Rows {
   let isTold = false
   const tell = (thrown: unknown): never => {
-    const error = isAlonceError(thrown, 'STORE_NOT_FOUND') ? missingMember(thrown) : thrown
+    // Not a database of SQLite that this process has closed.
+    const isMissing = isAlonceError(thrown, 'STORE_NOT_FOUND') && Object(thrown.cause).code !== 'ERR_INVALID_STATE'
+    const error = isMissing ? missingMember(thrown) : thrown
     if (isFault(error) && !isTold) {
       isTold = true
       process.emitWarning(`alonce: the quorum has to do without ${member.name}: ${error.message}`)
