@@ -25,8 +25,8 @@ const OURS = ['requestStart', 'beforeHandler', 'requestEnd', 'timeoutEarlyRespon
  * can't be known it is left to its lease, and the event `completion-failed` tells.
  *
  * A configuration of your own goes in here, hooks and `timeoutEarlyResponse` above all; other options may as well be spread
- * beside it. middy 6 calls `requestEnd` for answers only: there, what an `onError` that throws has skipped stays until its
- * lease ends. Nothing can change the response any more when `requestEnd` runs.
+ * beside it. middy 6 calls `requestEnd` for answers only: there, what an `onError` that throws has skipped is renewed until
+ * the invocation or `timeoutMs` ends. Nothing can change the response any more when `requestEnd` runs.
  *
  * @throws AlonceError `CONFIG_INVALID` when a hook is not a function
  *
