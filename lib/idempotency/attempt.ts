@@ -104,7 +104,8 @@ export class Attempt {
   }
 
   #tellEnd(): void {
-    this.#onEnd?.()
+    if (this.#checkpoints?.isAtWork) void this.#checkpoints.untilIdle().then(this.#onEnd)
+    else this.#onEnd?.()
     this.#onEnd = undefined
   }
 

@@ -1,8 +1,10 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
+import { innermost } from '../lease/ended.ts'
 import { startTiming, type Timing } from '../lease/timing.ts'
 import type { Mismatch, OnceAbandon, Replies, Reply } from '../records/command.ts'
 import type { Fence, RecordKey, StoredResult } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
+import { lateResultsOf } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { type Call, Claim, type GrantedBegin, type Report } from './claim.ts'
 import { refuseOwnAttempt } from './operation.ts'
@@ -10,9 +12,12 @@ import { untilFree, WaitBudget } from './waiting.ts'
 
 /** What a call finds: it may run, it has run before, or the store does not say. */
 export type BeginOutcome =
-  | { readonly kind: 'claimed'; readonly claim: Claim }
+  | { readonly kind: 'claimed'; readonly claim: Claim; readonly leave?: Leave }
   | { readonly kind: 'completed'; readonly result: StoredResult; readonly fence: Fence }
   | Unavailable
+
+/** Until it is called, the store is not closed. */
+type Leave = (() => void) | undefined
 
 interface Unavailable {
   readonly kind: 'unavailable'
@@ -36,21 +41,48 @@ export async function begin(call: Call): Promise<BeginOutcome> {
   const { report, plan } = call
   const timing = startTiming(plan.store.runtime.clock, call.startedAt)
   const budget = new WaitBudget(call)
+  let leave: Leave
+  const admit = (): void => {
+    const last = leave
+    leave = admitted(call)
+    last?.()
+  }
   try {
-    const found = await tryToBegin(call, timing, budget)
+    admit()
+    const found = await tryToBegin(call, { timing, budget }, admit)
     if (budget.waited) report('waited', timing.elapsed())
     if (found.kind === 'claimed') reportStart(found.claim, timing)
     if (found.kind === 'completed')
       report('replayed', { fence: found.fence, traceparent: found.result.traceparent, ...timing.elapsed() })
+    if (found.kind === 'claimed') return leave ? { ...found, leave } : found
+    leave?.()
     return found
   } catch (error) {
+    leave?.()
     if (budget.waited) report('waited', timing.elapsed())
     if (isAlonceError(error)) reportRefusal(report, error, timing)
     throw error
   }
 }
 
-async function tryToBegin(call: Call, timing: Timing, budget: WaitBudget): Promise<BeginOutcome> {
+/** Within an operation that is over, too: a queue in the process starts its next job there. @throws AlonceError `STORE_UNAVAILABLE` */
+function admitted({ plan: { store }, outer }: Call): Leave {
+  const leave = store.admit?.((outer ?? innermost('operations')) !== undefined)
+  if (!leave) return undefined
+  const before = lateResultsOf(store)
+  return () => {
+    const late = lateResultsOf(store)
+    if (late && late !== before) void late.then(leave)
+    else leave()
+  }
+}
+
+/** `admitAnew`: the store may have been closed during a wait. */
+async function tryToBegin(
+  call: Call,
+  { timing, budget }: { timing: Timing; budget: WaitBudget },
+  admitAnew: () => void,
+): Promise<BeginOutcome> {
   call.plan.signal?.throwIfAborted()
   for (let refusals = 0, stale = 0; stale < MAX_STALE; ) {
     // Not when the call started: a predecessor may have been asked since, or a large payload hashed.
@@ -72,6 +104,7 @@ async function tryToBegin(call: Call, timing: Timing, budget: WaitBudget): Promi
         refuseOwnAttempt(call.key, reply, call.outer)
         refusals++
         await untilFree(reply, budget, timing)
+        admitAnew()
         break
       case 'stale':
         stale++

@@ -56,6 +56,11 @@ export class Checkpoints {
     return this.#underWay.size > 0
   }
 
+  /** Whatever becomes of the lease: a late step may still be stored. */
+  async untilIdle(): Promise<void> {
+    for (const step of this.#underWay) await step
+  }
+
   /** See `Operation.checkpoint`. */
   async take<T>(name: string, fn: () => T): Promise<Awaited<T>> {
     checkedName(name, 'checkpoint')

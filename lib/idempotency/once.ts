@@ -1,10 +1,9 @@
 import { checkCall, checkOnce, refuseInstance } from '../check.ts'
 import { configInvalid, isAlonceError } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
-import { innermost, isOver, isStillRead, outwards, type Signalling } from '../lease/ended.ts'
+import { isStillRead, type Signalling } from '../lease/ended.ts'
 import { findContext, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
 import { escapePart, type KeyPart } from '../records/key.ts'
-import { lateResultsOf } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { Attempt, type CallDecision } from './attempt.ts'
 import { type BeginOutcome, begin } from './begin.ts'
@@ -96,27 +95,15 @@ export async function beginOperation(plan: Plan, input: CallInput): Promise<Call
   const around = input.around ?? leasesAround(input.context ?? findContext(input.args))
   const earlier = plan.predecessor && (await consult(call, plan.predecessor, input.args))
   if (earlier) return earlier
-  const leave = admitted(call)
-  let found: BeginOutcome | undefined
-  try {
-    found = await begin(call)
-  } finally {
-    if (found?.kind !== 'claimed') leave?.()
-  }
+  const found = await begin(call)
   switch (found.kind) {
     case 'claimed':
-      return started(new Attempt(found.claim, leave), around)
+      return started(new Attempt(found.claim, found.leave), around)
     case 'completed':
       return recall(found.result, plan.codec, call.key)
     case 'unavailable':
       return withoutStore(call, found, around)
   }
-}
-
-/** Keeps the store from being closed, until what this returns was called and late results have arrived. */
-function admitted({ plan: { store }, outer }: Call): (() => void) | undefined {
-  const leave = store.admit?.(outer !== undefined || outwards(innermost('operations'), isOver).length > 0)
-  return leave && (() => void lateResultsOf(store).then(leave))
 }
 
 async function started(attempt: Attempt, around: readonly Signalling[]): Promise<CallDecision> {

@@ -12,24 +12,34 @@ const MAX_WAIT_MS = 60_000
  */
 export function closerOf(store: Store, disconnect: () => void | Promise<void>): () => Promise<void> {
   const drained = new AbortController()
-  let running = 0
-  let isClosing = false
+  /** `latecomers`: of the running ones, those that began after `close()`. */
+  const count = { running: 0, latecomers: 0 }
+  let admits: 'all' | 'inner' | 'none' = 'all'
   let closed: Promise<void> | undefined
   store.admit = (isInner) => {
-    if (isClosing && (!isInner || drained.signal.aborted))
-      throw new AlonceError('STORE_UNAVAILABLE', 'The store was closed, and nothing has run. Call again on an open one.', {
+    if (admits === 'none' || (admits === 'inner' && !isInner))
+      throw new AlonceError('STORE_UNAVAILABLE', 'The store was closed, so this call did not run. Call again on an open one.', {
         maybeApplied: false,
       })
-    running++
+    const late = admits === 'inner' ? 1 : 0
+    count.running++
+    count.latecomers += late
     return () => {
-      if (--running === 0 && isClosing) drained.abort()
+      count.running--
+      count.latecomers -= late
+      if (admits === 'all' || (admits === 'inner' ? count.running : count.latecomers) > 0) return
+      admits = 'none'
+      drained.abort()
     }
   }
+  const wait = (): Promise<void> => sleep(store.runtime.timer, MAX_WAIT_MS, drained.signal)
   const close = async (): Promise<void> => {
-    isClosing = true
-    const mustWait = running > 0
-    if (mustWait) await sleep(store.runtime.timer, MAX_WAIT_MS, drained.signal)
-    drained.abort()
+    const mustWait = count.running > 0
+    admits = 'inner'
+    if (mustWait) await wait()
+    admits = 'none'
+    // The last payments of a long job get their minute, too.
+    if (count.latecomers > 0) await wait()
     if (mustWait) await lateResultsOf(store)
     await disconnect()
   }

@@ -9,10 +9,8 @@ function late(): WeakMap<Store, Promise<unknown>> {
   return registry[LATE]
 }
 
-/** Resolves when the results that are being sent on in the background have arrived, or their leases have ended. */
-export async function lateResultsOf(store: Store): Promise<void> {
-  await late().get(store)
-}
+/** Resolves when the results that are being sent on in the background have arrived, or their leases have ended. The same until another is late. */
+export const lateResultsOf = (store: Store): Promise<unknown> | undefined => late().get(store)
 
 /** Its failure goes no further. */
 export function noteLateResult(store: Store, delivery: Promise<unknown>): void {

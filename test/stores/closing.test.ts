@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -97,6 +98,53 @@ describe('close', () => {
     expect(await outer).toBe('done')
   })
 
+  test('I11 lets a running operation begin others through a queue, which starts them where the last job has ended', async () => {
+    const { store, pay, secondsToClose } = await stage()
+    let queue = (job: () => Promise<unknown>) => job()
+    await withIdempotency({ store, operation: 'order', key: 1 }, () => {
+      queue = AsyncLocalStorage.bind(queue)
+    })
+    const outer = withIdempotency({ store, operation: 'order', key: 2 }, async () => {
+      await sleep(store.runtime.timer, 4000)
+      await queue(() => pay('inner', 5000))
+    }).catch(() => undefined)
+    expect(await secondsToClose()).toBe(9)
+    await outer
+  })
+
+  test('I11 waits for the last payment of a long job, and lets it begin no more after a minute', async () => {
+    const { store, pay, secondsToClose } = await stage()
+    let paid = 0
+    const job = withIdempotency({ store, operation: 'payroll', key: 1 }, async () => {
+      for (; paid < 100; paid++) await pay(`salary ${paid}`, 7000)
+    }).catch(({ code }) => code)
+    expect(await secondsToClose()).toBe(63)
+    expect([await job, paid]).toEqual(['STORE_UNAVAILABLE', 9])
+  })
+
+  test('I11 starts no function whose call was only waiting, and tells of the refusal', async () => {
+    const { world, store, secondsToClose } = await stage()
+    const told: string[] = []
+    const options = { store, operation: 'pay', key: 1, waitMs: 90_000 }
+    withIdempotency(options, () => sleep(store.runtime.timer, 5000).then(() => Promise.reject(new Error('away')))).catch(String)
+    await world.advance(100)
+    const waiter = withIdempotency({ ...options, onEvent: ({ event }) => void told.push(event) }, () => 'ran').catch(
+      ({ code }) => code,
+    )
+    await world.advance(100)
+    await secondsToClose()
+    expect([await waiter, told]).toEqual(['STORE_UNAVAILABLE', ['waited', 'rejected']])
+  })
+
+  test('I11 waits for a step that its function has left behind', async () => {
+    const { store, secondsToClose } = await stage()
+    const { timer } = store.runtime
+    withIdempotency({ store, operation: 'pay', key: 1, timeoutMs: 1000, onEvent: () => undefined }, (operation) =>
+      Promise.all([operation.checkpoint('charge', () => sleep(timer, 8000)), Promise.reject(new Error('away'))]),
+    ).catch(String)
+    expect(await secondsToClose()).toBe(8)
+  })
+
   test('I11 waits for a late result behind a wrapper', async () => {
     const { world, store, secondsToClose } = await stage()
     const backAtMs = world.now + 15_000
@@ -107,6 +155,23 @@ describe('close', () => {
     const wrapper: Store = { ...faultyStore(store), execute }
     await world.run(withIdempotency({ store: wrapper, operation: 'pay', key: 1, onEvent: () => undefined }, () => 'first'))
     expect(await secondsToClose()).toBeGreaterThanOrEqual(5)
+  })
+
+  test('a late result keeps no later call admitted: each would stay in memory', async () => {
+    const { world, store } = await stage()
+    let admitted = 0
+    const execute: Store['execute'] = (command, options) =>
+      command.type === 'once.complete' && command.key.includes('late')
+        ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'away'))
+        : store.execute(command, options)
+    const admit = () => {
+      admitted++
+      return () => void admitted--
+    }
+    const options = { store: { ...faultyStore(store), execute, admit }, onEvent: () => undefined }
+    await world.run(withIdempotency({ ...options, operation: 'late', key: 1 }, () => 1))
+    for (const key of [1, 1, 2]) await world.run(withIdempotency({ ...options, operation: 'pay', key }, () => 1))
+    expect(admitted).toBe(1)
   })
 
   test('waits a minute for a function that does not end', async () => {
