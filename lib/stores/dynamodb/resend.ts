@@ -33,6 +33,7 @@ const MAX_PAUSE_MS = 800
 const CREDENTIALS_MS = 5000
 /** AWS takes seconds to learn of a new key, and a source such as Vault makes another each time it is asked. */
 const NEW_KEY_MS = 15_000
+const SAME_KEY_MS = 1000
 
 /** Sends requests, again where that can help, within the bounds of a call. */
 export class RetryingSender {
@@ -82,7 +83,7 @@ export class RetryingSender {
         if (sending < maxAttempts && (await this.#pause(sending, call))) continue
         break
       }
-      if (log.isRefused && Object(output).$metadata?.httpStatusCode !== 200) throw fatal(swallowed(), call)
+      if (log.hasFailed && Object(output).$metadata?.httpStatusCode !== 200) throw fatal(swallowed(), call)
       if (request.writes && log.isUnsure) call.resent = true
       if (!this.#clock.known) throw undated()
       return connections.count({ refused: false, output: output as Output })
@@ -153,7 +154,7 @@ export const unavailable = (tableName: string, maybeApplied: boolean, cause: unk
 
 /** Every refused write would count as a grant. */
 const swallowed = (): AlonceError =>
-  configInvalid('client', 'has returned a value where DynamoDB refused. Let it throw the SDK’s errors.')
+  configInvalid('client', 'has returned a value where a request failed. Let it throw the SDK’s errors.')
 
 const undated = (): AlonceError =>
   new AlonceError(
@@ -168,7 +169,9 @@ export class RequestLog {
   readonly abort: AbortController = new AbortController()
   #requests = 0
   /** The last request was not applied, says its answer. An internal error (5xx) does not say it, and a success may break off in its body. */
-  isRefused = false
+  #isRefused = false
+  /** The last request got no success, so the client has to throw. */
+  hasFailed = false
   /** An earlier request than the last may have been applied. */
   isRepeated = false
   /** The last request went out, and no response came. */
@@ -193,21 +196,22 @@ export class RequestLog {
     const { call } = this
     this.origin = to && `${to.hostname}:${to.port}`
     if (this.#requests > 0) {
-      this.isRepeated ||= !this.isRefused
+      this.isRepeated ||= !this.#isRefused
       call.readClock()
     }
     this.#requests++
-    this.isRefused = false
-    this.isBroken = true
+    this.#isRefused = false
+    this.isBroken = this.hasFailed = true
     const sent = call.at
     call.onRequest()
     const result = await request()
     this.isBroken = false
     const received = call.onAnswer()
     const { statusCode = 0, headers = {} } = (result.response ?? {}) as RawResponse
+    this.hasFailed = statusCode >= 300
     this.isForeign = header(headers, 'x-amzn-requestid') === undefined
     const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
-    this.isRefused = isAnswered && statusCode >= 300
+    this.#isRefused = isAnswered && statusCode >= 300
     if (isAnswered) this.#clock.observe({ stampMs: Date.parse(header(headers, 'date') ?? ''), sent, received })
     return result
   }
@@ -293,7 +297,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
   let waitingSinceMs: number | undefined = Number.POSITIVE_INFINITY
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
-  let unknownAtMs = Number.NEGATIVE_INFINITY
+  let keptUntilMs = Number.NEGATIVE_INFINITY
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
@@ -316,11 +320,11 @@ function ownClient(config: DynamoDBClientConfig): Client {
       if (asked !== client) throw error
       waitingSinceMs = undefined
       // The SDK tells their end by this machine's clock, which may be behind, and knows nothing of a key that was revoked.
-      const isUnknown = /^UnrecognizedClient/.test(error?.name) && nowMs - unknownAtMs > NEW_KEY_MS
-      if (isUnknown) unknownAtMs = nowMs
+      const isUnknown = /^UnrecognizedClient/.test(error?.name) && nowMs > keptUntilMs
+      if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
       else if (!/^ExpiredToken/.test(error?.name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
-      if (!(await hasNewKey(asked)) && isUnknown) unknownAtMs = Number.NEGATIVE_INFINITY
+      if (!(await hasNewKey(asked)) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
       if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
       throw error
     })

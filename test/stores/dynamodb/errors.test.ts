@@ -84,6 +84,21 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.execute({ ...mine, owner: 'B' })).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
   })
 
+  test.each([500, 'reset'])('L1 nor does it where the answer was %s', async (statusCode) => {
+    const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
+    let requests = 0
+    const handle = async () => {
+      const isFirst = requests++ === 0
+      if (!isFirst && statusCode === 'reset') throw new Error('socket hang up')
+      return { response: { statusCode: isFirst ? 200 : statusCode, headers, body: Buffer.from('{}') } }
+    }
+    const real = new DynamoDBClient(localConfig({ maxAttempts: 1, requestHandler: { handle } as never }))
+    const send = (command: never, options: never) => real.send(command, options).catch((error) => ({ error }))
+    const store = dynamodbStore({ tableName: 'alonce', client: { send } as never })
+    await store.read(key)
+    await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
+  })
+
   test('no credentials at all: nothing is sent', async () => {
     const credentials = async (): Promise<never> => {
       throw Object.assign(new Error('Could not load credentials from any providers'), { name: 'CredentialsProviderError' })
@@ -113,13 +128,16 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       vi.unstubAllEnvs()
       rmSync(file)
     })
+    let nowMs = 0
     const store = dynamodbStore({
       tableName: 'alonce',
       clientConfig: { region: 'us-east-1', requestHandler: refusingFirstKey(refusal) },
+      runtime: { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } },
     })
     issue('key1')
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     issue('key2')
+    nowMs += 1500
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(await store.read(key)).toBeUndefined()
   })
@@ -135,15 +153,18 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(issued).toBe(2)
   })
 
-  test('I40 a new key that AWS does not know yet is kept for a while: its source may make another each time', async () => {
+  test.each([
+    ['a new key that AWS does not know yet is kept for a while: its source may make another each time', true, [2, 2, 2, 3]],
+    ['a source that still has the revoked key is asked once a second', false, [2, 2, 3, 4]],
+  ])('I40 %s', async (_, makesKeys, asked) => {
     let [issued, nowMs] = [0, 0]
-    const credentials = async () => ({ accessKeyId: `key1/${++issued}`, secretAccessKey: 'secret' })
+    const credentials = async () => ({ secretAccessKey: `secret${++issued}`, accessKeyId: `key1/${makesKeys ? issued : 0}` })
     const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
     const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
     const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
     const counts: number[] = []
-    for (nowMs of [0, 1000, 10_000, 20_000]) counts.push(await store.read(key).then(Number, () => issued))
-    expect(counts).toEqual([2, 2, 2, 3])
+    for (nowMs of [0, 500, 10_000, 20_000]) counts.push(await store.read(key).then(Number, () => issued))
+    expect(counts).toEqual(asked)
   })
 
   /** A store that has worked, and whose first credentials have ended. `next` says when the later ones come. */
