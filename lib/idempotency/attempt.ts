@@ -38,6 +38,8 @@ export class Attempt {
   isInDoubt = false
   #checkpoints: Checkpoints | undefined
   #ended = false
+  /** It has ended without an outcome, and a late step may still be stored. */
+  #isLeft = false
   #onEnd: (() => void) | undefined
   #transaction: Promise<TransactionOutcome> | undefined
   #transacted: TransactionOutcome | undefined
@@ -104,7 +106,7 @@ export class Attempt {
   }
 
   #tellEnd(): void {
-    if (this.#checkpoints?.isAtWork) void this.#checkpoints.untilIdle().then(this.#onEnd)
+    if (this.#isLeft) void this.checkpoints.untilIdle().then(this.#onEnd)
     else this.#onEnd?.()
     this.#onEnd = undefined
   }
@@ -261,6 +263,7 @@ export class Attempt {
   }
 
   #leave(reason: 'still-running' | 'unknown'): void {
+    this.#isLeft = true
     this.claim.lease.finish('finished')
     this.claim.report('abandon-failed', { reason })
   }

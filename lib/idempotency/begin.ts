@@ -1,5 +1,5 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
-import { innermost } from '../lease/ended.ts'
+import { innermost, isOver, outwards } from '../lease/ended.ts'
 import { startTiming, type Timing } from '../lease/timing.ts'
 import type { Mismatch, OnceAbandon, Replies, Reply } from '../records/command.ts'
 import type { Fence, RecordKey, StoredResult } from '../records/record.ts'
@@ -65,9 +65,11 @@ export async function begin(call: Call): Promise<BeginOutcome> {
   }
 }
 
-/** Within an operation that is over, too: a queue in the process starts its next job there. @throws AlonceError `STORE_UNAVAILABLE` */
+/** @throws AlonceError `STORE_UNAVAILABLE` */
 function admitted({ plan: { store }, outer }: Call): Leave {
-  const leave = store.admit?.((outer ?? innermost('operations')) !== undefined)
+  if (!store.admit) return undefined
+  const run = innermost('operations')
+  const leave = store.admit(outer || outwards(run, isOver).length > 0 ? 'running' : run && 'ended')
   if (!leave) return undefined
   const before = lateResultsOf(store)
   return () => {
@@ -103,8 +105,7 @@ async function tryToBegin(
       case 'in-progress':
         refuseOwnAttempt(call.key, reply, call.outer)
         refusals++
-        await untilFree(reply, budget, timing)
-        admitAnew()
+        if ((await untilFree(reply, budget, timing)) === 'free') admitAnew()
         break
       case 'stale':
         stale++

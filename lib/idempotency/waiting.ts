@@ -65,7 +65,7 @@ type Running = Pick<InProgress, 'fence' | 'expiresAtMs' | 'hold' | 'label'>
  *
  * @throws AlonceError `IN_PROGRESS` when the time for waiting, or the invocation, ends first; the reason of `signal`
  */
-export async function untilFree(seen: InProgress, budget: WaitBudget, timing: Timing): Promise<void> {
+export async function untilFree(seen: InProgress, budget: WaitBudget, timing: Timing): Promise<'completed' | 'free'> {
   const { key, plan } = budget.call
   let running: Running = seen
   for (;;) {
@@ -75,11 +75,12 @@ export async function untilFree(seen: InProgress, budget: WaitBudget, timing: Ti
     const record = await read(budget, timing)
     if (budget.call.limit.isOver(readClock(plan.store.runtime.clock))) throw inProgress(key, running, leftMs)
     if (record === 'unknown') continue
-    if (record?.kind !== 'once' || record.status !== 'in-progress') return
+    if (record?.kind !== 'once') return 'free'
+    if (record.status !== 'in-progress') return record.status === 'completed' ? 'completed' : 'free'
     const { fence, expiresAtMs = 0, hold = false, label } = record
     // A caller that reconciles may take a held attempt over, to find out what became of it.
     running = { fence, expiresAtMs, hold: hold && plan.reconcile === undefined, label }
-    if (!running.hold && leaseLeftMs(running, plan.store) < 0) return
+    if (!running.hold && leaseLeftMs(running, plan.store) < 0) return 'free'
   }
 }
 

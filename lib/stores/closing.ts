@@ -16,7 +16,9 @@ export function closerOf(store: Store, disconnect: () => void | Promise<void>): 
   const count = { running: 0, latecomers: 0 }
   let admits: 'all' | 'inner' | 'none' = 'all'
   let closed: Promise<void> | undefined
-  store.admit = (isInner) => {
+  store.admit = (within) => {
+    // A queue starts its next job where the last has ended. That may be a step of a running operation, or new work.
+    const isInner = within === 'running' || (within === 'ended' && count.running > count.latecomers)
     if (admits === 'none' || (admits === 'inner' && !isInner))
       throw new AlonceError('STORE_UNAVAILABLE', 'The store was closed, so this call did not run. Call again on an open one.', {
         maybeApplied: false,

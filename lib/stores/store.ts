@@ -52,11 +52,11 @@ export interface Store {
 
   /**
    * For a store that can be closed: asked before an operation begins. What it returns is called once, when the operation needs the store
-   * no more. `isInner`: a running one has called it.
+   * no more. `within`: the operation in whose async context it was called, if any.
    *
    * @throws AlonceError `STORE_UNAVAILABLE` once `close()` was called
    */
-  admit?: ((isInner: boolean) => (() => void) | undefined) | undefined
+  admit?: ((within: 'running' | 'ended' | undefined) => (() => void) | undefined) | undefined
 
   /** The store's clock as this process knows it, without a request. `at`: a reading of our clocks. Default: read anew. */
   now(at?: ClockReading): Interval

@@ -112,6 +112,38 @@ describe('close', () => {
     await outer
   })
 
+  test('I11 admits what an ended operation has queued only while one from before runs: a shutdown has little time', async () => {
+    const { store, pay, secondsToClose } = await stage()
+    const worker = async (name: string, firstMs: number): Promise<void> => {
+      for (let job = 0; job < 100; job++) await pay(`${name} ${job}`, job === 0 ? firstMs : 2000)
+    }
+    await withIdempotency({ store, operation: 'webhook', key: 1 }, () => {
+      for (const firstMs of [1000, 2000]) worker(String(firstMs), firstMs).catch(String)
+    })
+    expect(await secondsToClose()).toBe(3)
+  })
+
+  test('I11 replays the result that a call was waiting for', async () => {
+    const { world, store, secondsToClose } = await stage()
+    const options = { store, operation: 'pay', key: 1, waitMs: 90_000 }
+    void withIdempotency(options, () => sleep(store.runtime.timer, 5000).then(() => 'first'))
+    await world.advance(100)
+    const waiter = withIdempotency(options, () => 'second').catch(({ code }) => code)
+    await secondsToClose()
+    expect(await waiter).toBe('first')
+  })
+
+  test('does not wait for a step of an operation that has completed', async () => {
+    const { world, store, secondsToClose } = await stage()
+    const { timer } = store.runtime
+    await world.run(
+      withIdempotency({ store, operation: 'pay', key: 1 }, (operation) =>
+        Promise.race([operation.checkpoint('quote', () => sleep(timer, 3_600_000)), sleep(timer, 1000)]),
+      ),
+    )
+    expect(await secondsToClose()).toBe(0)
+  })
+
   test('I11 waits for the last payment of a long job, and lets it begin no more after a minute', async () => {
     const { store, pay, secondsToClose } = await stage()
     let paid = 0
