@@ -65,8 +65,8 @@ test.each([100, 20, 10])('I11 under %i payments a second, a stall loses no resul
   expect(await unrecorded(charged)).toEqual([])
 })
 
-/** Ten connections, and a line whose waiters are dropped after a second, as in `pg` with `connectionTimeoutMillis`. */
-function droppingPool(timer: Timer) {
+/** Ten connections, and a line whose waiters are dropped after a time, as in `pg` with `connectionTimeoutMillis`. */
+function droppingPool(timer: Timer, afterMs: number) {
   const line = new Set<() => void>()
   let free = 10
   return async <T>(request: () => Promise<T>): Promise<T> => {
@@ -74,7 +74,7 @@ function droppingPool(timer: Timer) {
     else
       await new Promise<void>((resolve, reject) => {
         line.add(resolve)
-        timer.after(1000, () => line.delete(resolve) && reject(unanswered('pool', new Error('timeout'), true)))
+        timer.after(afterMs, () => line.delete(resolve) && reject(unanswered('pool', new Error('timeout'), true)))
       })
     try {
       return await request()
@@ -92,13 +92,14 @@ test.each([
   { perSecond: 50, writeMs: 300, stallMs: 0 },
   { perSecond: 25, writeMs: 300, stallMs: 4000, leaseMs: 15_000 },
   { perSecond: 50, writeMs: 400, stallMs: 4000, duplicates: 7 },
+  { perSecond: 30, writeMs: 250, stallMs: 0, requestTimeoutMs: 500 },
 ])(
   'I11 a pool that drops its waiters costs no lock and no result: %o',
-  async ({ perSecond, writeMs, stallMs, leaseMs, duplicates = 0 }) => {
+  async ({ perSecond, writeMs, stallMs, leaseMs, duplicates = 0, requestTimeoutMs = 1000 }) => {
     const world = new World()
     const runtime = world.client()
     const database = new MemoryRows(() => world.now)
-    const pooled = droppingPool(runtime.timer)
+    const pooled = droppingPool(runtime.timer, requestTimeoutMs)
     const stallsAtMs = world.now + 5000
     const take = (ms: number) =>
       sleep(runtime.timer, ms + (world.now < stallsAtMs ? 0 : Math.max(0, stallsAtMs + stallMs - world.now)))
@@ -108,7 +109,7 @@ test.each([
       swap: (...swap) =>
         pooled(() => take(database.peek(swap[0])?.version === swap[1] ? writeMs : 1).then(() => database.swap(...swap))),
     }
-    const store = rowStore(rows, { runtime })
+    const store = rowStore(rows, { runtime, requestTimeoutMs })
     const told: string[] = []
     const onEvent = ({ event }: { event: string }) => void told.push(event)
     const count = (event: string): number => told.filter((one) => one === event).length

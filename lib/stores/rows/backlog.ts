@@ -2,8 +2,6 @@
 const MAX_WEIGHT = 100
 /** A slower client gets what it has lately served in this time, in milliseconds: so long is its queue then (Little's law). */
 const QUEUE_MS = 500
-/** An answer that comes sooner is not late, in milliseconds, though its caller had no more time: it was held back, maybe by us. */
-const LATE_MS = 2 * QUEUE_MS
 const MIN_WEIGHT = 4
 /** No request weighs more, so that none shuts the others out alone. */
 const HEAVY = MAX_WEIGHT / 2
@@ -25,12 +23,16 @@ interface Request {
   readonly chars: number
   /** It would begin an operation or take a lock. Half of the room is kept for what has begun, whose lease is running. */
   readonly isNew?: boolean
+  /** The store's `requestTimeoutMs`: a pool that drops its waiters has no longer queue than that. */
+  readonly timeoutMs?: number
 }
 
 export interface Entry {
   readonly key: string | undefined
   readonly weight: number
   readonly sentAtMs: number
+  /** An answer that comes sooner is quick. It is late only after twice this time, though its caller may have had less left. */
+  readonly quickMs: number
 }
 
 /**
@@ -57,6 +59,7 @@ export class Backlog {
       key: request.key,
       weight: Math.min(HEAVY, 1 + Math.floor(request.chars / CHARS_PER_REQUEST)),
       sentAtMs: nowMs,
+      quickMs: Math.min(QUEUE_MS, (request.timeoutMs ?? Number.POSITIVE_INFINITY) / 2),
     }
     this.#awaited.add(entry)
     this.#weight += entry.weight
@@ -96,16 +99,16 @@ export class Backlog {
     this.#served = { weight: this.#servedLately(nowMs) + entry.weight, atMs: nowMs }
     const tookMs = nowMs - entry.sentAtMs
     if (this.#awaited.has(entry)) {
-      if (tookMs < QUEUE_MS) this.#overdue.count = 0
+      if (tookMs < entry.quickMs) this.#overdue.count = 0
       if (this.#givenUpWeight >= HEAVY) this.#waryUntilMs = Number.NEGATIVE_INFINITY
       for (const earlier of this.#givenUp) this.#remove(earlier)
-    } else if (tookMs >= LATE_MS) this.#noteOverdue(nowMs)
+    } else if (tookMs >= 2 * entry.quickMs) this.#noteOverdue(nowMs)
     this.#remove(entry)
   }
 
   /** A client with a time-out of its own drops what has waited too long. Its queue stays so long then that no answer comes in time. */
   failed(entry: Entry, nowMs: number): void {
-    if (nowMs - entry.sentAtMs >= QUEUE_MS) this.#noteOverdue(nowMs)
+    if (nowMs - entry.sentAtMs >= entry.quickMs) this.#noteOverdue(nowMs)
     this.#remove(entry)
   }
 

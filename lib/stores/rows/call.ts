@@ -158,9 +158,9 @@ export class RowsCall {
 
   /** Sends one request and learns the time from its answer. @throws AlonceError */
   async ask<A extends Timed>(request: (rows: Rows) => Promise<A>, chars = 0): Promise<A> {
-    const { rows, clock, backlog } = this.#connection
+    const { rows, clock, backlog, requestTimeoutMs: timeoutMs } = this.#connection
     const sent = this.#call.at
-    const entry = backlog.admit({ key: this.#key, chars, isNew: this.isNew }, sent.monotonic)
+    const entry = backlog.admit({ key: this.#key, chars, isNew: this.isNew, timeoutMs }, sent.monotonic)
     this.#isHeldBack = !entry
     if (!entry) throw unanswered(rows.name, stillBusy(), false)
     this.#call.onRequest()
