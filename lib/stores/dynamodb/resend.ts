@@ -83,7 +83,8 @@ export class RetryingSender {
         if (sending < maxAttempts && (await this.#pause(sending, call))) continue
         break
       }
-      if (log.hasFailed && Object(output).$metadata?.httpStatusCode !== 200) throw fatal(swallowed(), call)
+      const isSuccess = Object(output).$metadata?.httpStatusCode === 200
+      if (!isSuccess && (log.origin || this.#clock.known)) throw fatal(swallowed(), call)
       if (request.writes && log.isUnsure) call.resent = true
       if (!this.#clock.known) throw undated()
       return connections.count({ refused: false, output: output as Output })
@@ -154,7 +155,7 @@ export const unavailable = (tableName: string, maybeApplied: boolean, cause: unk
 
 /** Every refused write would count as a grant. */
 const swallowed = (): AlonceError =>
-  configInvalid('client', 'has returned a value where a request failed. Let it throw the SDK’s errors.')
+  configInvalid('client', 'has returned what is no output of the SDK. Let it pass outputs and errors on as they are.')
 
 const undated = (): AlonceError =>
   new AlonceError(
@@ -170,8 +171,6 @@ export class RequestLog {
   #requests = 0
   /** The last request was not applied, says its answer. An internal error (5xx) does not say it, and a success may break off in its body. */
   #isRefused = false
-  /** The last request got no success, so the client has to throw. */
-  hasFailed = false
   /** An earlier request than the last may have been applied. */
   isRepeated = false
   /** The last request went out, and no response came. */
@@ -201,14 +200,13 @@ export class RequestLog {
     }
     this.#requests++
     this.#isRefused = false
-    this.isBroken = this.hasFailed = true
+    this.isBroken = true
     const sent = call.at
     call.onRequest()
     const result = await request()
     this.isBroken = false
     const received = call.onAnswer()
     const { statusCode = 0, headers = {} } = (result.response ?? {}) as RawResponse
-    this.hasFailed = statusCode >= 300
     this.isForeign = header(headers, 'x-amzn-requestid') === undefined
     const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
     this.#isRefused = isAnswered && statusCode >= 300

@@ -84,6 +84,20 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.execute({ ...mine, owner: 'B' })).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
   })
 
+  test.each([
+    ['a fallback, and sends nothing', async () => ({ fallback: true })],
+    ['the output within an object of its own', async (send: () => Promise<unknown>) => ({ data: await send() })],
+  ])('L1 nor does one that returns %s', async (_, wrap) => {
+    const [{ tableName }, real] = [await testTable(), new DynamoDBClient(localConfig())]
+    let calls = 0
+    const send = (command: never, options: never) =>
+      calls++ === 0 ? real.send(command, options) : wrap(() => real.send(command, options))
+    const store = dynamodbStore({ tableName, client: { send } as never })
+    await store.read(key)
+    const mine = { ...acquire, key: lockKey(randomUUID()) }
+    await expect(store.execute(mine)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
+  })
+
   test.each([500, 'reset'])('L1 nor does it where the answer was %s', async (statusCode) => {
     const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
     let requests = 0
