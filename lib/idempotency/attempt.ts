@@ -5,6 +5,7 @@ import type { LeaseSignal, Signalling } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import { differs } from '../records/operation-rules.ts'
 import type { OnceRecord, StoredResult } from '../records/record.ts'
+import { awaitedResultsOf } from '../stores/late-results.ts'
 import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
 import type { Claim, Details } from './claim.ts'
@@ -245,7 +246,9 @@ export class Attempt {
 
   /** Never throws but for a broken invariant. */
   async #store(result: StoredResult, timing: Timing, code?: UnstorableCode): Promise<Completed> {
-    const outcome = await new Completion(this.claim, timing, code).store(result)
+    const stored = new Completion(this.claim, timing, code).store(result)
+    const awaited = this.#onEnd && awaitedResultsOf(this.claim.call.plan.store).add(stored)
+    const outcome = await (awaited ? stored.finally(() => awaited.delete(stored)) : stored)
     return outcome === 'too-large' ? this.#unstorable('RESULT_TOO_LARGE', timing) : outcome
   }
 

@@ -1,12 +1,21 @@
 import type { Store } from './store.ts'
 
 /** Registered, so that two copies of this package in one process see the same results. */
-const LATE: unique symbol = /* @__PURE__ */ Symbol.for('alonce.late') as never
+function registered<T>(name: string): WeakMap<Store, T> {
+  const registry = globalThis as { [name: symbol]: WeakMap<Store, T> | undefined }
+  const key = Symbol.for(name)
+  registry[key] ??= new WeakMap()
+  return registry[key]
+}
 
-function late(): WeakMap<Store, Promise<unknown>> {
-  const registry = globalThis as { [LATE]?: WeakMap<Store, Promise<unknown>> }
-  registry[LATE] ??= new WeakMap()
-  return registry[LATE]
+const late = (): WeakMap<Store, Promise<unknown>> => registered('alonce.late')
+
+/** The results that are being sent while their callers wait. Each may yet become a late one. */
+export function awaitedResultsOf(store: Store): Set<Promise<unknown>> {
+  const all = registered<Set<Promise<unknown>>>('alonce.awaited')
+  const results = all.get(store) ?? new Set()
+  all.set(store, results)
+  return results
 }
 
 /** Resolves when the results that are being sent on in the background have arrived, or their leases have ended. The same until another is late. */

@@ -15,7 +15,7 @@ export interface SqliteOptions {
 export interface SqliteStoreOptions extends SqliteOptions, RowStoreOptions {}
 
 export interface SqliteStore extends Store {
-  /** Closes the file, after running operations have ended. It waits a minute at most for them, and not for locks. */
+  /** Closes the file, after running operations have ended. It waits a minute for them, another for their inner calls, and not for locks. */
   close(): Promise<void>
 }
 

@@ -10,7 +10,7 @@ export type OpenStoreOptions = CallOptions
 /** A store with the connections that it has made. */
 export interface OpenedStore extends Store, AsyncDisposable {
   /**
-   * Waits for running operations, a minute at most, and for late results (`completion-failed`) while their leases last; not for locks. Then
+   * Waits a minute for running operations, another for their inner calls, and for results while their leases last; not for locks. Then
    * it ends the connections. Idle ones do not keep the process alive, so most programs need not call it.
    */
   close(): Promise<void>

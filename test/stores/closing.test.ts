@@ -123,6 +123,39 @@ describe('close', () => {
     expect(await secondsToClose()).toBe(3)
   })
 
+  test('I11 admits what a running inner operation has queued, though the one from before has failed', async () => {
+    const { store, pay, secondsToClose } = await stage()
+    const { timer } = store.runtime
+    let ended = AsyncLocalStorage.snapshot()
+    await withIdempotency({ store, operation: 'earlier', key: 1 }, () => {
+      ended = AsyncLocalStorage.snapshot()
+    })
+    let item: Promise<unknown> | undefined
+    withIdempotency({ store, operation: 'order', key: 1 }, async () => {
+      await sleep(timer, 1000)
+      item = withIdempotency({ store, operation: 'item', key: 1 }, async () => {
+        await sleep(timer, 2000)
+        await ended(() => pay('booking', 1000))
+        return 'booked'
+      }).catch(({ code }) => code)
+      await sleep(timer, 1000)
+      throw new Error('declined')
+    }).catch(String)
+    await secondsToClose()
+    expect(await item).toBe('booked')
+  })
+
+  test('I11 waits for the result of a function that has returned in its last seconds, during an outage', async () => {
+    const { world, store, pay, secondsToClose } = await stage()
+    const [execute, backAtMs] = [store.execute.bind(store), world.now + 75_000]
+    store.execute = (command, options) =>
+      command.type === 'once.complete' && world.now < backAtMs
+        ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'away'))
+        : execute(command, options)
+    void pay('slow', 57_000)
+    expect(await secondsToClose()).toBeGreaterThanOrEqual(75)
+  })
+
   test('I11 replays the result that a call was waiting for', async () => {
     const { world, store, secondsToClose } = await stage()
     const options = { store, operation: 'pay', key: 1, waitMs: 90_000 }
