@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
 import { sleep, type Timer } from '../../lib/runtime.ts'
-import { Backlog, type Entry } from '../../lib/stores/rows/backlog.ts'
+import { Backlog, type Entry, type Rank, type Request } from '../../lib/stores/rows/backlog.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
@@ -39,7 +39,7 @@ function stage(requestMs = 3) {
     await world.run(Promise.all(keys.map((key) => withIdempotency({ ...direct, key }, () => again.push(key)))))
     return again
   }
-  return { world, runtime, client, charged, pay, unrecorded }
+  return { world, runtime, store, client, charged, pay, unrecorded }
 }
 
 test('I11 operations that end together are all recorded, though that takes longer than a request may', async () => {
@@ -66,7 +66,7 @@ test.each([100, 20, 10])('I11 under %i payments a second, a stall loses no resul
 })
 
 /** Ten connections, and a line whose waiters are dropped after a time, as in `pg` with `connectionTimeoutMillis`. */
-function droppingPool(timer: Timer, afterMs: number) {
+function droppingPool(timer: Timer, afterMs: number | undefined) {
   const line = new Set<() => void>()
   let free = 10
   return async <T>(request: () => Promise<T>): Promise<T> => {
@@ -74,7 +74,7 @@ function droppingPool(timer: Timer, afterMs: number) {
     else
       await new Promise<void>((resolve, reject) => {
         line.add(resolve)
-        timer.after(afterMs, () => line.delete(resolve) && reject(unanswered('pool', new Error('timeout'), true)))
+        if (afterMs) timer.after(afterMs, () => line.delete(resolve) && reject(unanswered('pool', new Error('timeout'), true)))
       })
     try {
       return await request()
@@ -93,13 +93,16 @@ test.each([
   { perSecond: 25, writeMs: 300, stallMs: 4000, leaseMs: 15_000 },
   { perSecond: 50, writeMs: 400, stallMs: 4000, duplicates: 7 },
   { perSecond: 30, writeMs: 250, stallMs: 0, requestTimeoutMs: 500 },
+  { perSecond: 80, writeMs: 100, stallMs: 0, requestTimeoutMs: 200, leaseMs: 15_000 },
+  { perSecond: 50, writeMs: 300, stallMs: 4000, leaseMs: 15_000, drops: false },
+  { perSecond: 50, writeMs: 300, stallMs: 0, leaseMs: 10_000, drops: false },
 ])(
-  'I11 a pool that drops its waiters costs no lock and no result: %o',
-  async ({ perSecond, writeMs, stallMs, leaseMs, duplicates = 0, requestTimeoutMs = 1000 }) => {
+  'I11 an overloaded pool costs no lock and no result: %o',
+  async ({ perSecond, writeMs, stallMs, leaseMs, duplicates = 0, requestTimeoutMs = 1000, drops = true }) => {
     const world = new World()
     const runtime = world.client()
     const database = new MemoryRows(() => world.now)
-    const pooled = droppingPool(runtime.timer, requestTimeoutMs)
+    const pooled = droppingPool(runtime.timer, drops ? requestTimeoutMs : undefined)
     const stallsAtMs = world.now + 5000
     const take = (ms: number) =>
       sleep(runtime.timer, ms + (world.now < stallsAtMs ? 0 : Math.max(0, stallsAtMs + stallMs - world.now)))
@@ -121,12 +124,47 @@ test.each([
       await world.advance(1000 / perSecond)
     }
     const completedMeanwhile = count('completed')
-    await world.advance(30_000)
+    await world.advance(90_000)
     expect(count('lost')).toBe(0)
     expect(count('completed')).toBe(count('started') + count('took-over'))
     expect(completedMeanwhile).toBeGreaterThan(300)
   },
 )
+
+test('I11 L1 a slow client that is offered too much renews its leases, and its refusals are no outage', async () => {
+  const { world, runtime, store } = stage(28)
+  const told: string[] = []
+  const onEvent = ({ event }: { event: string }) => void told.push(event)
+  for (let key = 0; key < 200; key++) {
+    void withLock({ store, key, leaseMs: 30_000, onEvent }, () => sleep(runtime.timer, 75_000)).catch(String)
+    await world.advance(50)
+  }
+  for (let key = 0; key < 1200; key++) {
+    const options = { store, operation: 'pay', key, onStoreUnavailable: 'run-unprotected', onEvent } as const
+    withIdempotency(options, () => sleep(runtime.timer, 1000)).catch(String)
+    await world.advance(50)
+  }
+  await world.advance(30_000)
+  expect(told).toContain('rejected')
+  expect(told.filter((event) => event === 'lost' || event === 'run-unprotected')).toEqual([])
+})
+
+test('I11 a burst that waits behind results is no outage', async () => {
+  const { world, runtime, client, store, pay } = stage(10)
+  const provider = Promise.withResolvers<void>()
+  for (let key = 0; key < 800; key++) void pay(key, () => provider.promise)
+  await world.advance(10_000)
+  client.freeAtMs = world.now + 1500
+  for (let key = 1; key <= 20; key++) void pay(-key)
+  await world.advance(3000)
+  provider.resolve()
+  await world.advance(100)
+  let runs = 0
+  const options = { store, operation: 'pay', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  for (let key = 0; key < 300; key++) withIdempotency({ ...options, key }, () => sleep(runtime.timer, runs++)).catch(String)
+  await world.advance(30_000)
+  expect(runs).toBe(0)
+})
 
 test('requests that the client never settles keep nothing out once the database answers again', async () => {
   const { world, client, charged, pay } = stage()
@@ -166,47 +204,59 @@ test('I11 keys whose shard hangs keep no result of a healthy shard out, and cost
   expect(told).not.toContain('lost')
 })
 
+const request = (rank: Rank = 'begun', chars = 0): Request => ({ key: 'k', chars, rank, timeoutMs: 1000 })
+
+/** Sends as many as are admitted. */
+function fill(backlog: Backlog, nowMs: number, { rank = 'begun' as Rank, most = 200 } = {}): Entry[] {
+  const sent: Entry[] = []
+  while (sent.length < most && backlog.admits(request(rank), nowMs)) sent.push(backlog.sent(request(rank), nowMs))
+  return sent
+}
+
+/** After a stall, with nothing under way. */
+function narrowed(): Backlog {
+  const backlog = new Backlog()
+  const stalled = fill(backlog, 0, { most: 40 })
+  for (const entry of stalled) backlog.giveUp(entry, 1000)
+  for (const entry of stalled) backlog.answered(entry, 2000)
+  return backlog
+}
+
 test('one large request that was given up does not keep small ones out', () => {
   const backlog = new Backlog()
-  const large = backlog.admit({ key: 'large', chars: 5_000_000 }, 0)
-  backlog.giveUp(large as Entry, 1000)
-  const small = Array.from({ length: 40 }, (_, key) => backlog.admit({ key: String(key), chars: 100 }, 1000))
-  expect(small).not.toContain(undefined)
+  backlog.giveUp(backlog.sent(request('begun', 5_000_000), 0), 1000)
+  expect(fill(backlog, 1000)).toHaveLength(200)
 })
 
-test('once many requests were given up, those of what has begun have places that new work does not get', () => {
-  const backlog = new Backlog()
-  const given = Array.from({ length: 100 }, () => backlog.admit({ key: 'k', chars: 0 }, 0) as Entry)
-  for (const entry of given) backlog.giveUp(entry, 1000)
-  for (const entry of given) backlog.answered(entry, 2000)
-  const admitted = (isNew: boolean) =>
-    Array.from({ length: 200 }, () => backlog.admit({ key: 'k', chars: 0, isNew }, 2000)).filter(Boolean).length
-  expect(admitted(true)).toBeGreaterThan(10)
-  expect(admitted(false)).toBeGreaterThan(10)
+test('once requests were given up, what has begun has places that new work does not get, until all is calm', () => {
+  const backlog = narrowed()
+  expect(fill(backlog, 2000, { rank: 'new' })).toHaveLength(20)
+  expect(fill(backlog, 2000)).toHaveLength(20)
+  expect(fill(backlog, 13_000)).toHaveLength(200)
 })
 
-test.each(['failed', 'answered'] as const)('I11 requests that have %s too late at one moment are no standing queue', (end) => {
-  const backlog = new Backlog()
-  const send = (count: number, atMs: number) => Array.from({ length: count }, () => backlog.admit({ key: 'k', chars: 0 }, atMs))
-  const stalled = send(60, 0) as Entry[]
-  for (const entry of stalled) backlog.giveUp(entry, 1000)
-  for (const entry of stalled) backlog[end](entry, 1200)
-  expect(send(100, 3000)).not.toContain(undefined)
+test('I11 renewals and results take turns, and new work waits for both', () => {
+  const backlog = narrowed()
+  const sent = fill(backlog, 2000)
+  const woken: Rank[] = []
+  for (const rank of ['new', 'begun', 'begun', 'begun', 'renewal', 'renewal'] as const)
+    backlog.wait(request(rank), () => woken.push(rank))
+  for (const entry of sent) backlog.failed(entry, 2001)
+  expect(woken).toEqual(['renewal', 'begun', 'renewal', 'begun', 'begun', 'new'])
 })
 
-test.each([
-  ['given up by a caller that had little time left', 600, 100],
-  ['late now and then', 1200, 3000],
-])('I11 requests that were %s are no standing queue', (_, tookMs, everyMs) => {
+test('I11 callers that had little time left show no queue when they give up', () => {
   const backlog = new Backlog()
-  let nowMs = 0
-  for (let count = 0; count < 40; count++) {
-    nowMs += everyMs
-    const entry = backlog.admit({ key: 'k', chars: 0 }, nowMs - tookMs) as Entry
-    backlog.giveUp(entry, nowMs)
-    backlog.answered(entry, nowMs)
-  }
-  expect(Array.from({ length: 100 }, () => backlog.admit({ key: 'k', chars: 0 }, nowMs))).not.toContain(undefined)
+  for (const entry of fill(backlog, 0)) backlog.giveUp(entry, 100)
+  expect(fill(backlog, 100)).toHaveLength(200)
+})
+
+test('I11 nor do requests that a later one has overtaken', () => {
+  const backlog = new Backlog()
+  const hanging = fill(backlog, 0)
+  backlog.answered(backlog.sent(request(), 500), 502)
+  for (const entry of hanging) backlog.giveUp(entry, 1000)
+  expect(fill(backlog, 1000)).toHaveLength(200)
 })
 
 test('I11 forty stores on one client send it no more at once than one does', async () => {

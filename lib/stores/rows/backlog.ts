@@ -1,78 +1,71 @@
-/** In small requests. A pool of ten connections serves so many well within the time of one. */
-const MAX_WEIGHT = 100
-/** A slower client gets what it has lately served in this time, in milliseconds: so long is its queue then (Little's law). */
-const QUEUE_MS = 500
-const MIN_WEIGHT = 4
-/** No request weighs more, so that none shuts the others out alone. */
-const HEAVY = MAX_WEIGHT / 2
-/** So many characters weigh as much as a request: the limit is a megabyte, a second of a slow line. */
+/** In small requests, as all weights are. Fewer are no queue of our making. */
+const MIN_WINDOW = 4
+/** So many characters weigh as much as a request. */
 const CHARS_PER_REQUEST = 10_000
-/** How long the limit stays after the last request that was given up, in milliseconds. */
-const WARY_MS = 10_000
-/** So many requests have come too late or were dropped, with no quick answer between: the queue is standing (as in CoDel, RFC 8289). */
-const MAX_OVERDUE = 20
-/** And for so long, in milliseconds: after one stall many come at once, and a cluster fails all those of a dead shard together. */
-const STANDING_MS = 2000
-/** One request in this time passes in any case, in milliseconds: a client may never settle what it has lost. */
-const PROBE_MS = 1000
+const MAX_WEIGHT = 50
+/** The window is forgotten when it has had room for so long, in milliseconds. */
+const CALM_MS = 10_000
+/** While nothing is answered, one request in this time passes, in milliseconds: a client may never settle what it has lost. */
+export const PROBE_MS = 1000
 /** And a small one under a key that has not hung: it may be another shard's. */
 const FRESH_PROBE_MS = 100
 
-interface Request {
+/** `new` would begin an operation or take a lock. `begun` is all else but renewals: results, steps, releases and reads. */
+export type Rank = 'renewal' | 'begun' | 'new'
+
+export interface Request {
   readonly key: string | undefined
   readonly chars: number
-  /** It would begin an operation or take a lock. Half of the room is kept for what has begun, whose lease is running. */
-  readonly isNew?: boolean
-  /** The store's `requestTimeoutMs`: a pool that drops its waiters has no longer queue than that. */
-  readonly timeoutMs?: number
+  readonly rank: Rank
+  /** The store's `requestTimeoutMs`. The client's queue is to take half of it. */
+  readonly timeoutMs: number
 }
 
 export interface Entry {
-  readonly key: string | undefined
-  readonly weight: number
+  readonly request: Request
   readonly sentAtMs: number
-  /** An answer that comes sooner is quick. It is late only after twice this time, though its caller may have had less left. */
-  readonly quickMs: number
+  isGivenUp: boolean
 }
+
+const weightOf = ({ chars }: Request): number => Math.min(MAX_WEIGHT, 1 + Math.floor(chars / CHARS_PER_REQUEST))
 
 /**
  * What the client has been given and has not settled. A request that is given up stays in the client's queue. If each were followed by
- * another, that queue would grow for ever and nothing would arrive in time again, results least of all: congestion collapse (Nagle,
- * RFC 896). So once many were given up, no more is sent than the client can serve in time.
+ * another, nothing would arrive in time again: congestion collapse (Nagle, RFC 896). So a time-out halves the window of what may be sent,
+ * and answers widen it (Jacobson, "Congestion Avoidance and Control", 1988). The rest waits here, where running leases can go first.
+ *
+ * Times are those of the monotonic clock, in milliseconds.
  */
 export class Backlog {
-  readonly #awaited = new Set<Entry>()
-  readonly #givenUp = new Set<Entry>()
+  /** How many answers have come in time. */
+  served = 0
+  /** In the order of sending. Without those that a later one has overtaken: they are in nobody's way. */
+  readonly #entries = new Set<Entry>()
+  readonly #waiting: Record<Rank, Map<Request, () => void>> = { renewal: new Map(), begun: new Map(), new: new Map() }
+  /** Woken, and not yet sent. */
+  readonly #called = new Set<Request>()
+  /** These take turns: either alone may be more than the client can carry. */
+  readonly #first: Rank[] = ['renewal', 'begun']
   #weight = 0
-  #givenUpWeight = 0
-  #overdue = { count: 0, sinceMs: 0, lastMs: 0 }
-  #served = { weight: 0, atMs: 0 }
-  #waryUntilMs = Number.NEGATIVE_INFINITY
+  #window = Number.POSITIVE_INFINITY
+  /** An exponential moving sum of the answers, late ones too, over half a time-out: what fits into a queue of that length (Little's law). */
+  #answers = { weight: 0, atMs: Number.NEGATIVE_INFINITY }
+  #narrowedAtMs = Number.NEGATIVE_INFINITY
+  #fullAtMs = Number.NEGATIVE_INFINITY
   #probeAtMs = Number.NEGATIVE_INFINITY
   #freshProbeAtMs = Number.NEGATIVE_INFINITY
 
-  /** `undefined`: it must not be sent now. Times are those of the monotonic clock. */
-  admit(request: Request, nowMs: number): Entry | undefined {
-    const isFull = nowMs < this.#waryUntilMs && this.#weight >= this.#limit(nowMs) / (request.isNew ? 2 : 1)
-    if (isFull && !this.#takeForProbe(request, nowMs)) return undefined
-    const entry = {
-      key: request.key,
-      weight: Math.min(HEAVY, 1 + Math.floor(request.chars / CHARS_PER_REQUEST)),
-      sentAtMs: nowMs,
-      quickMs: Math.min(QUEUE_MS, (request.timeoutMs ?? Number.POSITIVE_INFINITY) / 2),
-    }
-    this.#awaited.add(entry)
-    this.#weight += entry.weight
-    return entry
+  /** Whether it may be sent now. */
+  admits(request: Request, nowMs: number): boolean {
+    if (nowMs - this.#fullAtMs > CALM_MS) this.#window = Number.POSITIVE_INFINITY
+    if (this.#hasRoom(request.rank)) return true
+    this.#fullAtMs = nowMs
+    return nowMs - this.#answers.atMs >= request.timeoutMs / 2 && this.#takeForProbe(request, nowMs)
   }
 
-  #limit(nowMs: number): number {
-    return Math.min(MAX_WEIGHT, Math.max(MIN_WEIGHT, this.#servedLately(nowMs)))
-  }
-
-  /** An exponential moving sum. Answers that came too late count too. */
-  #servedLately(nowMs: number): number {
-    return this.#served.weight * Math.exp(Math.min(0, this.#served.atMs - nowMs) / QUEUE_MS)
+  /** New work gets half of the window: each of it brings a result and renewals later. */
+  #hasRoom(rank: Rank): boolean {
+    return this.#weight < this.#window / (rank === 'new' ? 2 : 1)
   }
 
   #takeForProbe({ key, chars }: Request, nowMs: number): boolean {
@@ -83,48 +76,93 @@ export class Backlog {
   }
 
   #hasHung(key: string | undefined): boolean {
-    for (const entry of this.#givenUp) if (entry.key === key) return true
+    for (const { request, isGivenUp } of this.#entries) if (isGivenUp && request.key === key) return true
     return false
   }
 
+  /** `wake` is called when there is room for it, which is kept until it leaves. */
+  wait(request: Request, wake: () => void): void {
+    this.#waiting[request.rank].set(request, wake)
+  }
+
+  isCalled(request: Request): boolean {
+    return this.#called.has(request)
+  }
+
+  leave(request: Request): void {
+    this.#waiting[request.rank].delete(request)
+    if (this.#called.delete(request)) this.#weight -= weightOf(request)
+  }
+
+  sent(request: Request, nowMs: number): Entry {
+    const entry = { request, sentAtMs: nowMs, isGivenUp: false }
+    this.#entries.add(entry)
+    this.#weight += weightOf(request)
+    return entry
+  }
+
+  /** Its caller may have had little time left, so the oldest one tells how long the queue is. */
   giveUp(entry: Entry, nowMs: number): void {
-    if (!this.#awaited.delete(entry)) return
-    this.#givenUp.add(entry)
-    this.#givenUpWeight += entry.weight
-    if (this.#givenUpWeight >= MAX_WEIGHT) this.#waryUntilMs = nowMs + WARY_MS
+    entry.isGivenUp = true
+    const [oldest] = this.#entries
+    if (oldest && this.#entries.has(entry)) this.#narrow(oldest, nowMs)
   }
 
-  /** An answer in time shows that those that were given up are not in the way. If it has overtaken many, they stand in no common queue. */
-  answered(entry: Entry, nowMs: number): void {
-    this.#served = { weight: this.#servedLately(nowMs) + entry.weight, atMs: nowMs }
-    const tookMs = nowMs - entry.sentAtMs
-    if (this.#awaited.has(entry)) {
-      if (tookMs < entry.quickMs) this.#overdue.count = 0
-      if (this.#givenUpWeight >= HEAVY) this.#waryUntilMs = Number.NEGATIVE_INFINITY
-      for (const earlier of this.#givenUp) this.#remove(earlier)
-    } else if (tookMs >= 2 * entry.quickMs) this.#noteOverdue(nowMs)
-    this.#remove(entry)
-  }
-
-  /** A client with a time-out of its own drops what has waited too long. Its queue stays so long then that no answer comes in time. */
+  /** A client with a time-out of its own drops what has waited too long. */
   failed(entry: Entry, nowMs: number): void {
-    if (nowMs - entry.sentAtMs >= entry.quickMs) this.#noteOverdue(nowMs)
+    if (this.#entries.has(entry)) this.#narrow(entry, nowMs)
     this.#remove(entry)
+    this.#callNext()
   }
 
-  #noteOverdue(nowMs: number): void {
-    const run = this.#overdue
-    if (nowMs - run.lastMs > STANDING_MS) run.count = 0
-    if (run.count++ === 0) run.sinceMs = nowMs
-    run.lastMs = nowMs
-    if (run.count < MAX_OVERDUE || nowMs - run.sinceMs < STANDING_MS) return
-    run.count = 0
-    this.#waryUntilMs = nowMs + WARY_MS
+  answered(entry: Entry, nowMs: number): void {
+    const { weight, atMs } = this.#answers
+    const kept = Math.exp(Math.min(0, atMs - nowMs) / (entry.request.timeoutMs / 2))
+    this.#answers = { weight: weight * kept + weightOf(entry.request), atMs: nowMs }
+    this.#window = Math.max(this.#window, this.#answers.weight)
+    if (!entry.isGivenUp) {
+      this.served++
+      if (!this.#hasRoom('new')) this.#window += weightOf(entry.request) / this.#window
+      this.#overtake(entry)
+    }
+    this.#remove(entry)
+    this.#callNext()
+  }
+
+  /** Once for each round trip, and once in an outage, which says nothing of how much the store can take. */
+  #narrow({ request, sentAtMs }: Entry, nowMs: number): void {
+    const hasTried = Math.min(sentAtMs, this.#answers.atMs) >= this.#narrowedAtMs || this.#window === Number.POSITIVE_INFINITY
+    if (!hasTried || nowMs - sentAtMs < request.timeoutMs / 2 || this.#entries.size <= MIN_WINDOW) return
+    this.#window = Math.max(MIN_WINDOW, Math.min(this.#window, this.#weight) / 2)
+    this.#narrowedAtMs = this.#fullAtMs = nowMs
+  }
+
+  /** If many of those had hung, there was no common queue, as with a dead shard. */
+  #overtake({ request, sentAtMs }: Entry): void {
+    let hung = 0
+    for (const earlier of this.#entries) {
+      if (earlier.sentAtMs >= sentAtMs - request.timeoutMs / 4) break
+      if (earlier.isGivenUp) hung += weightOf(earlier.request)
+      this.#remove(earlier)
+    }
+    if (hung >= this.#window / 2) this.#window = Number.POSITIVE_INFINITY
   }
 
   #remove(entry: Entry): void {
-    if (this.#givenUp.delete(entry)) this.#givenUpWeight -= entry.weight
-    else if (!this.#awaited.delete(entry)) return
-    this.#weight -= entry.weight
+    if (this.#entries.delete(entry)) this.#weight -= weightOf(entry.request)
+  }
+
+  #callNext(): void {
+    for (;;) {
+      const rank = this.#first.find((one) => this.#waiting[one].size > 0) ?? 'new'
+      const [next] = this.#waiting[rank]
+      if (!next || !this.#hasRoom(rank)) return
+      const [request, wake] = next
+      if (rank === this.#first[0]) this.#first.reverse()
+      this.#waiting[rank].delete(request)
+      this.#called.add(request)
+      this.#weight += weightOf(request)
+      wake()
+    }
   }
 }

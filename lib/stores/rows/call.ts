@@ -5,7 +5,7 @@ import type { Runtime } from '../../runtime.ts'
 import { Call } from '../call.ts'
 import type { ServerClock } from '../server-clock.ts'
 import type { Activity } from './activity.ts'
-import type { Backlog, Entry } from './backlog.ts'
+import { type Backlog, type Entry, PROBE_MS, type Rank, type Request } from './backlog.ts'
 import { HELD_UP_MS, LARGE_BODY, MIN_CHARS_PER_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
 
 export interface Connection {
@@ -38,7 +38,7 @@ function started<A>(request: () => Promise<A>): Promise<A> {
 /** One call of a store's method: what it sends to the database, and what it knows of the answers. */
 export class RowsCall {
   /** See `Backlog`. */
-  isNew = false
+  rank: Rank = 'begun'
   readonly #connection: Connection
   readonly #call: Call
   readonly #key: string | undefined
@@ -50,7 +50,9 @@ export class RowsCall {
   #cause: unknown
   #contendedKey: string | undefined
   /** The last request was not sent: that was no try. */
-  #isHeldBack = false
+  #heldBack: Request | undefined
+  /** It has waited, and its next request goes out in any case. */
+  #hasTurn = false
   #wasExcused = false
   /** The last word: who asks again hears the same. */
   #failure: AlonceError | undefined
@@ -71,11 +73,13 @@ export class RowsCall {
 
   /** The caller gets the answer only now, and must judge a new lease by this time. */
   arrive(): void {
-    if (this.isNew) this.#call.onAnswer()
+    if (this.rank === 'new') this.#call.onAnswer()
   }
 
   /** Waits for its turn as long as its time lasts, and gets that time back if the line has moved. @throws AlonceError `STORE_UNAVAILABLE` */
   async standInLine(turn: Promise<void>, hasMoved: () => boolean): Promise<void> {
+    const { backlog } = this.#connection
+    const { served } = backlog
     const leftMs = this.#call.remainingMs
     const dueMs = this.#call.at.monotonic + leftMs
     await this.#call.wait(leftMs, turn)
@@ -83,7 +87,10 @@ export class RowsCall {
     const isExcused = !this.#wasExcused && this.#call.at.monotonic - dueMs > HELD_UP_MS
     this.#wasExcused ||= isExcused
     if (hasMoved() || isExcused) this.#call.extend(leftMs - this.#call.remainingMs)
-    if (this.#call.remainingMs <= 0) await this.retryAfter(0, new Error('All connections were busy'), true)
+    if (this.#call.remainingMs > 0) return
+    // What has begun is served first, and that is no outage.
+    if (backlog.served > served) this.#contendedKey ??= this.#key
+    await this.retryAfter(0, new Error('All connections were busy'), true)
   }
 
   /** How long ago the database told its time, in milliseconds. */
@@ -143,7 +150,10 @@ export class RowsCall {
     this.#cause = cause ?? this.#cause
     if (isAlonceError(cause)) this.#contendedKey ??= cause.key
     this.#call.readClock()
-    if ((!isLast || this.#isHeldBack) && ms < this.#call.remainingMs) return this.#call.wait(ms)
+    if (this.#heldBack) {
+      this.#hasTurn = await this.#waitForRoom(this.#heldBack)
+      if (this.#hasTurn) return
+    } else if (!isLast && ms < this.#call.remainingMs) return this.#call.wait(ms)
     const { name } = this.#connection.rows
     const message = this.#cause
       ? `${name} did not answer in time${codeOf(this.#cause)}. Try again later.`
@@ -156,13 +166,41 @@ export class RowsCall {
     throw this.#failure
   }
 
+  /** The last request was not sent. */
+  get isHeldBack(): boolean {
+    return this.#heldBack !== undefined
+  }
+
+  /** `false`: its time was over first. If others were served meanwhile, this is no outage, and the wait costs none of its time. */
+  async #waitForRoom(request: Request): Promise<boolean> {
+    const { backlog } = this.#connection
+    const { served } = backlog
+    const call = this.#call
+    const leftMs = call.remainingMs
+    const { promise: turn, resolve } = Promise.withResolvers<void>()
+    let hasRoom = false
+    backlog.wait(request, resolve)
+    while (!hasRoom && call.remainingMs > 0) {
+      await call.wait(Math.min(PROBE_MS, Math.ceil(call.remainingMs)), turn)
+      hasRoom = backlog.isCalled(request) || (call.remainingMs > 0 && backlog.admits(request, call.at.monotonic))
+    }
+    backlog.leave(request)
+    if (backlog.served > served) {
+      this.#contendedKey ??= this.#key
+      call.extend(leftMs - call.remainingMs)
+    }
+    return hasRoom && call.remainingMs > 0
+  }
+
   /** Sends one request and learns the time from its answer. @throws AlonceError */
   async ask<A extends Timed>(request: (rows: Rows) => Promise<A>, chars = 0): Promise<A> {
     const { rows, clock, backlog, requestTimeoutMs: timeoutMs } = this.#connection
     const sent = this.#call.at
-    const entry = backlog.admit({ key: this.#key, chars, isNew: this.isNew, timeoutMs }, sent.monotonic)
-    this.#isHeldBack = !entry
-    if (!entry) throw unanswered(rows.name, stillBusy(), false)
+    const asked = { key: this.#key, chars, rank: this.rank, timeoutMs }
+    this.#heldBack = this.#hasTurn || backlog.admits(asked, sent.monotonic) ? undefined : asked
+    this.#hasTurn = false
+    if (this.#heldBack) throw unanswered(rows.name, stillBusy(), false)
+    const entry = backlog.sent(asked, sent.monotonic)
     this.#call.onRequest()
     const answer = await this.#inTime(
       started(() => request(rows)),

@@ -8,7 +8,7 @@ import { type CallOptions, callSettings } from '../call-options.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
 import { Activity } from './activity.ts'
-import { Backlog } from './backlog.ts'
+import { Backlog, type Rank } from './backlog.ts'
 import { type Connection, RowsCall } from './call.ts'
 import { decide } from './decide.ts'
 import { type Asker, hasEndedLease, LastSeen } from './last-seen.ts'
@@ -53,6 +53,11 @@ interface Known {
 function afterFailure(known: Known | undefined, { type }: Command, error: unknown): Known | undefined {
   const mustLook = OPENING.has(type) && isAlonceError(error) && error.maybeApplied === false
   return known && !mustLook ? { ...known, isFresh: false } : undefined
+}
+
+function rankOf(command: Command): Rank {
+  if (command.type === 'lock.renew' || command.type === 'once.extend') return 'renewal'
+  return OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered) ? 'new' : 'begun'
 }
 
 interface Limits {
@@ -132,7 +137,7 @@ class RowStore implements Store {
 
   execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
     const call = new RowsCall(this.#connection, options, command.key)
-    call.isNew = OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered === true)
+    call.rank = rankOf(command)
     const run = (stepAside?: () => void): Promise<Reply> =>
       this.#yielding(
         call,
@@ -171,7 +176,7 @@ class RowStore implements Store {
         } else if (known.isFresh) return extendedForGood(record, command) ?? reply
         known = undefined
       } catch (error) {
-        known = afterFailure(known, command, error)
+        known = afterFailure(known, command, call.isHeldBack ? undefined : error)
         await this.#pause(call, error, ++failures)
       }
     }
