@@ -258,6 +258,7 @@ interface SdkCommand {
 interface SdkClient extends CommandSender {
   readonly middlewareStack: MiddlewareStack
   readonly config: {
+    readonly region: () => Promise<string>
     credentials(options: { readonly forceRefresh: boolean }): Promise<{ readonly accessKeyId: string }>
     readonly requestHandler: HttpHandler & { handle(request: unknown, options: object): Promise<HandlerResult> }
   }
@@ -296,6 +297,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
   let keptUntilMs = Number.NEGATIVE_INFINITY
+  let refusals = /^UnrecognizedClient/
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
@@ -303,14 +305,14 @@ function ownClient(config: DynamoDBClientConfig): Client {
     return log.note(args, () => requestHandler.handle(args.request, { abortSignal: log.abort.signal }))
   }
   let client = sdkClient(config, noting)
-  const { requestHandler } = client.config
+  const { requestHandler, region } = client.config
   const transport: Transport = (command, log) => {
     const nowMs = log.call.at.monotonic
     waitingSinceMs ??= nowMs
     // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has all the time that it needs.
     if (nowMs - Math.min(waitingSinceMs, refreshingSinceMs) > CREDENTIALS_MS) {
       waitingSinceMs = refreshingSinceMs = Number.POSITIVE_INFINITY
-      client = sdkClient({ ...config, requestHandler: requestHandler as never }, noting)
+      client = sdkClient({ ...config, region, requestHandler: requestHandler as never }, noting)
     }
     ;(command as SdkCommand).input[LOG] = log
     const asked = client
@@ -318,10 +320,12 @@ function ownClient(config: DynamoDBClientConfig): Client {
       if (asked !== client) throw error
       waitingSinceMs = undefined
       // The SDK tells their end by this machine's clock, which may be behind, and knows nothing of a key that was revoked.
-      const isUnknown = /^UnrecognizedClient/.test(error?.name) && nowMs > keptUntilMs
+      const isUnknown = refusals.test(error?.name) && nowMs > keptUntilMs
       if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
       else if (!/^ExpiredToken/.test(error?.name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
+      // If the source fails now, the SDK takes the next in its chain: the machine's role, perhaps without rights.
+      refusals = /^(UnrecognizedClient|AccessDenied)/
       if (!(await hasNewKey(asked)) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
       if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
       throw error

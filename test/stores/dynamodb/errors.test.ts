@@ -3,7 +3,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CreateTableCommand, DynamoDBClient, UpdateItemCommand } from '@aws-sdk/client-dynamodb'
-import { describe, expect, test, vi } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
 import { acquireLock, withIdempotency, withLock } from '../../../lib/index.ts'
 import { lockKey } from '../../../lib/records/key.ts'
@@ -125,9 +125,10 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     ({
       handle: async (request: { headers: { authorization: string } }) => {
         const isOld = request.headers.authorization.includes('Credential=key1/')
-        const answer = Buffer.from(JSON.stringify(isOld ? coral(refusal, 'old') : {}))
+        const name = isOld ? refusal : request.headers.authorization.includes('Credential=role/') && 'AccessDeniedException'
+        const answer = Buffer.from(JSON.stringify(name ? coral(name, 'old') : {}))
         const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
-        return { response: { statusCode: isOld ? 400 : 200, headers, body: answer } }
+        return { response: { statusCode: name ? 400 : 200, headers, body: answer } }
       },
     }) as never
 
@@ -181,8 +182,19 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(counts).toEqual(asked)
   })
 
+  test('I40 where the source fails for a moment, and the machine’s role stands in without rights, it is asked again', async () => {
+    let nowMs = 0
+    const keys = ['key1', 'role', 'key2']
+    const credentials = async () => ({ accessKeyId: keys.shift() as string, secretAccessKey: 'secret' })
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
+    for (nowMs of [0, 1000, 16_000]) await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    expect(await store.read(key)).toBeUndefined()
+  })
+
   /** A store that has worked, and whose first credentials have ended. `next` says when the later ones come. */
-  async function refreshing(next: (issued: number) => Promise<void> | undefined, whoKnows = 'the SDK') {
+  async function refreshing(next: (issued: number) => Promise<void> | undefined, whoKnows = 'the SDK', config = {}) {
     let [issued, nowMs, patienceMs] = [0, 0, 0]
     const issue = () => ({ accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date('2100-01-01') })
     const first = issue()
@@ -195,7 +207,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       clock: { monotonic: () => nowMs, wall: () => Date.now() },
       timer: { after: (ms, work) => systemRuntime.timer.after(ms && patienceMs, work) },
     }
-    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
+    const clientConfig = { ...localConfig({ credentials, requestHandler: refusingFirstKey() }), ...config }
     const store = dynamodbStore({ tableName: 'alonce', clientConfig, maxAttempts: 1, runtime })
     const readAt = (seconds: number, ms = PATIENCE_MS) => {
       ;[nowMs, patienceMs] = [seconds * 1000, ms]
@@ -224,7 +236,17 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     },
   )
 
-  test('L3 nor does one that follows refusals', async () => {
+  test('L3 the client that asks again keeps the region: its source may be away too', async () => {
+    onTestFinished(() => void vi.unstubAllEnvs())
+    vi.stubEnv('AWS_REGION', 'eu-west-1')
+    const lost = (issued: number) => (issued === 2 ? new Promise<void>(() => undefined) : undefined)
+    const { readAt, failsAt } = await refreshing(lost, 'the SDK', { region: undefined })
+    vi.stubEnv('AWS_REGION', 'not a region!')
+    await failsAt(60, 2)
+    expect(await readAt(66)).toBeUndefined()
+  })
+
+  test('L3 a lost request that follows refusals does not stop it either', async () => {
     const refusal = () => Promise.reject(Object.assign(new Error('STS is away'), { name: 'TimeoutError' }))
     const { readAt, failsAt, issued } = await refreshing((n) => (n <= 3 ? refusal() : n === 4 ? new Promise(() => 0) : undefined))
     for (const seconds of [60, 66]) await expect(readAt(seconds)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
