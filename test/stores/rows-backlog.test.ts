@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
 import { sleep, type Timer } from '../../lib/runtime.ts'
+import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { Backlog, type Entry, type Rank, type Request } from '../../lib/stores/rows/backlog.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
@@ -9,15 +10,13 @@ import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
 /** A client that serves one request every `requestMs`, in order, and can take none back. While it `loses`, it never settles them. */
-function stage(requestMs = 3) {
-  const world = new World()
-  const runtime = world.client()
+function serialClient(world: World, timer: Timer, requestMs: number) {
   const database = new MemoryRows(() => world.now)
   const client = { freeAtMs: 0, loses: false }
   const queued = async <T>(request: () => Promise<T>): Promise<T> => {
     if (client.loses) return new Promise(() => undefined)
     client.freeAtMs = Math.max(client.freeAtMs, world.now) + requestMs
-    await sleep(runtime.timer, client.freeAtMs - world.now)
+    await sleep(timer, client.freeAtMs - world.now)
     return request()
   }
   const rows: Rows = {
@@ -25,6 +24,13 @@ function stage(requestMs = 3) {
     load: (key) => queued(() => database.load(key)),
     swap: (...swap) => queued(() => database.swap(...swap)),
   }
+  return { database, client, rows }
+}
+
+function stage(requestMs = 3) {
+  const world = new World()
+  const runtime = world.client()
+  const { database, client, rows } = serialClient(world, runtime.timer, requestMs)
   const store = rowStore(rows, { runtime })
   const charged: number[] = []
   const pay = (key: number, provider: () => unknown = () => undefined) =>
@@ -96,13 +102,14 @@ test.each([
   { perSecond: 80, writeMs: 100, stallMs: 0, requestTimeoutMs: 200, leaseMs: 15_000 },
   { perSecond: 50, writeMs: 300, stallMs: 4000, leaseMs: 15_000, drops: false },
   { perSecond: 50, writeMs: 300, stallMs: 0, leaseMs: 10_000, drops: false },
+  { perSecond: 50, writeMs: 300, stallMs: 0, leaseMs: 15_000, requestTimeoutMs: 3000 },
 ])(
   'I11 an overloaded pool costs no lock and no result: %o',
   async ({ perSecond, writeMs, stallMs, leaseMs, duplicates = 0, requestTimeoutMs = 1000, drops = true }) => {
     const world = new World()
     const runtime = world.client()
     const database = new MemoryRows(() => world.now)
-    const pooled = droppingPool(runtime.timer, drops ? requestTimeoutMs : undefined)
+    const pooled = droppingPool(runtime.timer, drops ? Math.min(1000, requestTimeoutMs) : undefined)
     const stallsAtMs = world.now + 5000
     const take = (ms: number) =>
       sleep(runtime.timer, ms + (world.now < stallsAtMs ? 0 : Math.max(0, stallsAtMs + stallMs - world.now)))
@@ -147,6 +154,26 @@ test('I11 L1 a slow client that is offered too much renews its leases, and its r
   await world.advance(30_000)
   expect(told).toContain('rejected')
   expect(told.filter((event) => event === 'lost' || event === 'run-unprotected')).toEqual([])
+})
+
+test('I11 L1 a quorum of slow members recovers from a stall', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const members = [0, 1, 2].map(() => serialClient(world, runtime.timer, 35))
+  const store = quorumStore(
+    members.map(({ rows }) => rows),
+    { runtime },
+  )
+  const told: string[] = []
+  const onEvent = ({ event }: { event: string }) => void told.push(event)
+  void withLock({ store, key: 'held', onEvent }, () => sleep(runtime.timer, 80_000)).catch(String)
+  for (let key = 0; key < 400; key++) {
+    if (key === 25) for (const { client } of members) client.freeAtMs = world.now + 6000
+    withIdempotency({ store, operation: 'pay', key, onEvent }, () => sleep(runtime.timer, 1000)).catch(String)
+    await world.advance(200)
+  }
+  expect(told).not.toContain('lost')
+  expect(told.filter((event) => event === 'completed').length).toBeGreaterThan(300)
 })
 
 test('I11 a burst that waits behind results is no outage', async () => {

@@ -17,7 +17,7 @@ export interface Request {
   readonly key: string | undefined
   readonly chars: number
   readonly rank: Rank
-  /** The store's `requestTimeoutMs`. The client's queue is to take half of it. */
+  /** The store's `requestTimeoutMs`. */
   readonly timeoutMs: number
 }
 
@@ -28,6 +28,9 @@ export interface Entry {
 }
 
 const weightOf = ({ chars }: Request): number => Math.min(MAX_WEIGHT, 1 + Math.floor(chars / CHARS_PER_REQUEST))
+
+/** Who has waited longer may stand in a queue. No more than half a second: a pool or a quorum may give up sooner than the store. */
+const slowMs = ({ timeoutMs }: Request): number => Math.min(500, timeoutMs / 2)
 
 /**
  * What the client has been given and has not settled. A request that is given up stays in the client's queue. If each were followed by
@@ -48,7 +51,11 @@ export class Backlog {
   readonly #first: Rank[] = ['renewal', 'begun']
   #weight = 0
   #window = Number.POSITIVE_INFINITY
-  /** An exponential moving sum of the answers, late ones too, over half a time-out: what fits into a queue of that length (Little's law). */
+  /** Up to here it widens quickly: an outage says nothing of how much the store can take. */
+  #threshold = 0
+  /** How long the client's queue is to take: half as long as the last request that it has cost. */
+  #queueMs = 500
+  /** An exponential moving sum of the answers, late ones too, over that time: what fits into such a queue (Little's law). */
   #answers = { weight: 0, atMs: Number.NEGATIVE_INFINITY }
   #narrowedAtMs = Number.NEGATIVE_INFINITY
   #fullAtMs = Number.NEGATIVE_INFINITY
@@ -60,7 +67,7 @@ export class Backlog {
     if (nowMs - this.#fullAtMs > CALM_MS) this.#window = Number.POSITIVE_INFINITY
     if (this.#hasRoom(request.rank)) return true
     this.#fullAtMs = nowMs
-    return nowMs - this.#answers.atMs >= request.timeoutMs / 2 && this.#takeForProbe(request, nowMs)
+    return nowMs - this.#answers.atMs >= slowMs(request) && this.#takeForProbe(request, nowMs)
   }
 
   /** New work gets half of the window: each of it brings a result and renewals later. */
@@ -117,23 +124,26 @@ export class Backlog {
 
   answered(entry: Entry, nowMs: number): void {
     const { weight, atMs } = this.#answers
-    const kept = Math.exp(Math.min(0, atMs - nowMs) / (entry.request.timeoutMs / 2))
+    const kept = Math.exp(Math.min(0, atMs - nowMs) / Math.min(this.#queueMs, entry.request.timeoutMs / 2))
     this.#answers = { weight: weight * kept + weightOf(entry.request), atMs: nowMs }
     this.#window = Math.max(this.#window, this.#answers.weight)
     if (!entry.isGivenUp) {
       this.served++
-      if (!this.#hasRoom('new')) this.#window += weightOf(entry.request) / this.#window
+      if (!this.#hasRoom('new')) this.#window += weightOf(entry.request) / (this.#window < this.#threshold ? 1 : this.#window)
       this.#overtake(entry)
     }
     this.#remove(entry)
     this.#callNext()
   }
 
-  /** Once for each round trip, and once in an outage, which says nothing of how much the store can take. */
+  /** Once for each round trip. */
   #narrow({ request, sentAtMs }: Entry, nowMs: number): void {
-    const hasTried = Math.min(sentAtMs, this.#answers.atMs) >= this.#narrowedAtMs || this.#window === Number.POSITIVE_INFINITY
-    if (!hasTried || nowMs - sentAtMs < request.timeoutMs / 2 || this.#entries.size <= MIN_WINDOW) return
+    const isHeeded = sentAtMs < this.#narrowedAtMs && this.#window < Number.POSITIVE_INFINITY
+    if (isHeeded || nowMs - sentAtMs < slowMs(request) || this.#entries.size <= MIN_WINDOW) return
+    const isOutage = this.#answers.atMs < this.#narrowedAtMs
     this.#window = Math.max(MIN_WINDOW, Math.min(this.#window, this.#weight) / 2)
+    if (!isOutage) this.#threshold = this.#window
+    this.#queueMs = (nowMs - sentAtMs) / 2
     this.#narrowedAtMs = this.#fullAtMs = nowMs
   }
 
@@ -141,7 +151,7 @@ export class Backlog {
   #overtake({ request, sentAtMs }: Entry): void {
     let hung = 0
     for (const earlier of this.#entries) {
-      if (earlier.sentAtMs >= sentAtMs - request.timeoutMs / 4) break
+      if (earlier.sentAtMs >= sentAtMs - slowMs(request) / 2) break
       if (earlier.isGivenUp) hung += weightOf(earlier.request)
       this.#remove(earlier)
     }
