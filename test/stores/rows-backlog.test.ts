@@ -156,6 +156,33 @@ test('I11 L1 a slow client that is offered too much renews its leases, and its r
   expect(told.filter((event) => event === 'lost' || event === 'run-unprotected')).toEqual([])
 })
 
+test('I11 under a lasting overload, no call waits for long: a shutdown would cut it off', async () => {
+  const { world, runtime, store } = stage(40)
+  let longestMs = 0
+  for (let key = 0; key < 3000; key++) {
+    const calledAtMs = world.now
+    withIdempotency({ store, operation: 'pay', key, onEvent: () => undefined }, () => {
+      longestMs = Math.max(longestMs, world.now - calledAtMs)
+      return sleep(runtime.timer, 1000)
+    }).catch(String)
+    await world.advance(15)
+  }
+  await world.advance(60_000)
+  expect(longestMs).toBeLessThan(20_000)
+})
+
+test.each([0, 2000])(
+  'I11 a burst of many times what the client takes is not merely halved, after a stall of %i ms',
+  (stallMs) => {
+    const backlog = new Backlog()
+    const [first, ...burst] = fill(backlog, 0, { most: 2000 }) as [Entry, ...Entry[]]
+    if (stallMs === 0) backlog.answered(first, 900)
+    for (const entry of burst) backlog.giveUp(entry, 1000)
+    for (const [index, entry] of burst.entries()) backlog.answered(entry, 1000 + stallMs + 3 * index)
+    expect(fill(backlog, 7000 + stallMs, { most: 2000 }).length).toBeLessThan(200)
+  },
+)
+
 test('I11 L1 a quorum of slow members recovers from a stall', async () => {
   const world = new World()
   const runtime = world.client()

@@ -34,7 +34,7 @@ const slowMs = ({ timeoutMs }: Request): number => Math.min(500, timeoutMs / 2)
 
 /**
  * What the client has been given and has not settled. A request that is given up stays in the client's queue. If each were followed by
- * another, nothing would arrive in time again: congestion collapse (Nagle, RFC 896). So a time-out halves the window of what may be sent,
+ * another, nothing would arrive in time again: congestion collapse (Nagle, RFC 896). So a time-out cuts the window of what may be sent,
  * and answers widen it (Jacobson, "Congestion Avoidance and Control", 1988). The rest waits here, where running leases can go first.
  *
  * Times are those of the monotonic clock, in milliseconds.
@@ -42,6 +42,8 @@ const slowMs = ({ timeoutMs }: Request): number => Math.min(500, timeoutMs / 2)
 export class Backlog {
   /** How many answers have come in time. */
   served = 0
+  /** How often the window was full. */
+  crowded = 0
   /** In the order of sending. Without those that a later one has overtaken: they are in nobody's way. */
   readonly #entries = new Set<Entry>()
   readonly #waiting: Record<Rank, Map<Request, () => void>> = { renewal: new Map(), begun: new Map(), new: new Map() }
@@ -66,6 +68,7 @@ export class Backlog {
   admits(request: Request, nowMs: number): boolean {
     if (nowMs - this.#fullAtMs > CALM_MS) this.#window = Number.POSITIVE_INFINITY
     if (this.#hasRoom(request.rank)) return true
+    this.crowded++
     this.#fullAtMs = nowMs
     return nowMs - this.#answers.atMs >= slowMs(request) && this.#takeForProbe(request, nowMs)
   }
@@ -140,9 +143,11 @@ export class Backlog {
   #narrow({ request, sentAtMs }: Entry, nowMs: number): void {
     const isHeeded = sentAtMs < this.#narrowedAtMs && this.#window < Number.POSITIVE_INFINITY
     if (isHeeded || nowMs - sentAtMs < slowMs(request) || this.#entries.size <= MIN_WINDOW) return
-    const isOutage = this.#answers.atMs < this.#narrowedAtMs
-    this.#window = Math.max(MIN_WINDOW, Math.min(this.#window, this.#weight) / 2)
-    if (!isOutage) this.#threshold = this.#window
+    const { weight, atMs } = this.#answers
+    const half = Math.min(this.#window, this.#weight) / 2
+    // A burst may have been many times what the client takes. Only one that is still answering tells how much that is.
+    this.#window = Math.max(MIN_WINDOW, Math.min(half, weight))
+    if (atMs >= this.#narrowedAtMs) this.#threshold = nowMs - atMs < slowMs(request) ? this.#window : half
     this.#queueMs = (nowMs - sentAtMs) / 2
     this.#narrowedAtMs = this.#fullAtMs = nowMs
   }

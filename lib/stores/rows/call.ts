@@ -18,6 +18,9 @@ export interface Connection {
   readonly totalTimeoutMs: number
 }
 
+/** How long a call stands in the line of a store that is overloaded, in milliseconds. That line would grow for ever. */
+const MAX_CROWDED_MS = 9000
+
 type Timed = Pick<Seen, 'now'>
 
 /** For people who read no causes. Only the code: the message of a client may name hosts and users. */
@@ -54,6 +57,7 @@ export class RowsCall {
   /** It has waited, and its next request goes out in any case. */
   #hasTurn = false
   #wasExcused = false
+  #crowdedMs = 0
   /** The last word: who asks again hears the same. */
   #failure: AlonceError | undefined
 
@@ -79,18 +83,21 @@ export class RowsCall {
   /** Waits for its turn as long as its time lasts, and gets that time back if the line has moved. @throws AlonceError `STORE_UNAVAILABLE` */
   async standInLine(turn: Promise<void>, hasMoved: () => boolean): Promise<void> {
     const { backlog } = this.#connection
-    const { served } = backlog
+    const { served, crowded } = backlog
+    if (this.#crowdedMs >= MAX_CROWDED_MS) await this.retryAfter(0, stillBusy(), true)
     const leftMs = this.#call.remainingMs
     const dueMs = this.#call.at.monotonic + leftMs
     await this.#call.wait(leftMs, turn)
+    if (backlog.served > served && backlog.crowded > crowded) {
+      this.#crowdedMs += leftMs
+      // What has begun is served first, and that is no outage.
+      this.#contendedKey ??= this.#key
+    }
     // A line can't move while the process stands still. That counts once, or a busy process would not hear of an outage.
     const isExcused = !this.#wasExcused && this.#call.at.monotonic - dueMs > HELD_UP_MS
     this.#wasExcused ||= isExcused
     if (hasMoved() || isExcused) this.#call.extend(leftMs - this.#call.remainingMs)
-    if (this.#call.remainingMs > 0) return
-    // What has begun is served first, and that is no outage.
-    if (backlog.served > served) this.#contendedKey ??= this.#key
-    await this.retryAfter(0, new Error('All connections were busy'), true)
+    if (this.#call.remainingMs <= 0) await this.retryAfter(0, new Error('All connections were busy'), true)
   }
 
   /** How long ago the database told its time, in milliseconds. */
