@@ -299,6 +299,27 @@ test('I11 renewals and results take turns, and new work waits for both', () => {
   expect(woken).toEqual(['renewal', 'begun', 'renewal', 'begun', 'begun', 'new'])
 })
 
+test('I11 they take turns by weight: a large result lets many renewals pass', () => {
+  const backlog = narrowed()
+  const sent = fill(backlog, 2000)
+  const woken: Rank[] = []
+  for (let count = 0; count < 10; count++) {
+    backlog.wait(request('begun', 100_000), () => woken.push('begun'))
+    backlog.wait(request('renewal'), () => woken.push('renewal'))
+  }
+  for (const entry of sent) backlog.failed(entry, 2001)
+  expect(woken.slice(0, 11).filter((rank) => rank === 'renewal')).toHaveLength(10)
+})
+
+test('I11 a slow answer now and then shows no queue', () => {
+  const backlog = new Backlog()
+  for (const [index, entry] of fill(backlog, 0).entries()) {
+    if (index % 10 === 0) backlog.giveUp(entry, 1000)
+    else backlog.answered(entry, 1000)
+  }
+  expect(fill(backlog, 1000)).toHaveLength(200)
+})
+
 test('I11 callers that had little time left show no queue when they give up', () => {
   const backlog = new Backlog()
   for (const entry of fill(backlog, 0)) backlog.giveUp(entry, 100)

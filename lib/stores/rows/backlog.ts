@@ -1,5 +1,7 @@
 /** In small requests, as all weights are. Fewer are no queue of our making. */
 const MIN_WINDOW = 4
+/** So many time-outs in a row show a queue. Fewer may be the slowest answers of a store that has none. */
+const MIN_MISSES = 3
 /** So many characters weigh as much as a request. */
 const CHARS_PER_REQUEST = 10_000
 const MAX_WEIGHT = 50
@@ -12,6 +14,9 @@ const FRESH_PROBE_MS = 100
 
 /** `new` would begin an operation or take a lock. `begun` is all else but renewals: results, steps, releases and reads. */
 export type Rank = 'renewal' | 'begun' | 'new'
+
+const RENEWALS_FIRST = ['renewal', 'begun'] as const
+const BEGUN_FIRST = ['begun', 'renewal'] as const
 
 export interface Request {
   readonly key: string | undefined
@@ -34,7 +39,7 @@ const slowMs = ({ timeoutMs }: Request): number => Math.min(500, timeoutMs / 2)
 
 /**
  * What the client has been given and has not settled. A request that is given up stays in the client's queue. If each were followed by
- * another, nothing would arrive in time again: congestion collapse (Nagle, RFC 896). So a time-out cuts the window of what may be sent,
+ * another, nothing would arrive in time again: congestion collapse (Nagle, RFC 896). So time-outs cut the window of what may be sent,
  * and answers widen it (Jacobson, "Congestion Avoidance and Control", 1988). The rest waits here, where running leases can go first.
  *
  * Times are those of the monotonic clock, in milliseconds.
@@ -49,8 +54,10 @@ export class Backlog {
   readonly #waiting: Record<Rank, Map<Request, () => void>> = { renewal: new Map(), begun: new Map(), new: new Map() }
   /** Woken, and not yet sent. */
   readonly #called = new Set<Request>()
-  /** These take turns: either alone may be more than the client can carry. */
-  readonly #first: Rank[] = ['renewal', 'begun']
+  /** By how much weight renewals are ahead of what else has begun. They take turns: either alone may be more than the client can carry. */
+  #lead = 0
+  /** Time-outs since the last answer in time. */
+  #misses = 0
   #weight = 0
   #window = Number.POSITIVE_INFINITY
   /** Up to here it widens quickly: an outage says nothing of how much the store can take. */
@@ -132,6 +139,7 @@ export class Backlog {
     this.#window = Math.max(this.#window, this.#answers.weight)
     if (!entry.isGivenUp) {
       this.served++
+      this.#misses = 0
       if (!this.#hasRoom('new')) this.#window += weightOf(entry.request) / (this.#window < this.#threshold ? 1 : this.#window)
       this.#overtake(entry)
     }
@@ -142,7 +150,8 @@ export class Backlog {
   /** Once for each round trip. */
   #narrow({ request, sentAtMs }: Entry, nowMs: number): void {
     const isHeeded = sentAtMs < this.#narrowedAtMs && this.#window < Number.POSITIVE_INFINITY
-    if (isHeeded || nowMs - sentAtMs < slowMs(request) || this.#entries.size <= MIN_WINDOW) return
+    if (isHeeded || nowMs - sentAtMs < slowMs(request)) return
+    if (++this.#misses < MIN_MISSES || this.#entries.size <= MIN_WINDOW) return
     const { weight, atMs } = this.#answers
     const half = Math.min(this.#window, this.#weight) / 2
     // A burst may have been many times what the client takes. Only one that is still answering tells how much that is.
@@ -169,11 +178,12 @@ export class Backlog {
 
   #callNext(): void {
     for (;;) {
-      const rank = this.#first.find((one) => this.#waiting[one].size > 0) ?? 'new'
+      const ranks = (this.#lead > 0 ? BEGUN_FIRST : RENEWALS_FIRST).filter((one) => this.#waiting[one].size > 0)
+      const [rank = 'new', other] = ranks
       const [next] = this.#waiting[rank]
       if (!next || !this.#hasRoom(rank)) return
       const [request, wake] = next
-      if (rank === this.#first[0]) this.#first.reverse()
+      if (other) this.#lead += weightOf(request) * (rank === 'renewal' ? 1 : -1)
       this.#waiting[rank].delete(request)
       this.#called.add(request)
       this.#weight += weightOf(request)
