@@ -29,6 +29,8 @@ interface Unavailable {
 const MAX_STALE = 8
 /** A begin with less than this part of its lease left is of no use. */
 const MIN_SHARE_LEFT = 0.1
+/** A begin that takes longer has stood in the store's line, which may outlast the minute of a `close()`. */
+const SLOW_BEGIN_MS = 5000
 const GIVE_BACK_MS = 1000
 const MIN_GIVE_BACK_MS = 100
 
@@ -93,11 +95,16 @@ async function tryToBegin(
     if ('kind' in sent) return sent
     const { reply, owner, isPending } = sent
     switch (reply.outcome) {
-      case 'started':
-        return {
-          kind: 'claimed',
-          claim: await claimed(call, { owner, isPending, started: reply, sentAt, answeredAt: timing.now() }),
+      case 'started': {
+        const answeredAt = timing.now()
+        try {
+          if (answeredAt.monotonic - sentAt.monotonic > SLOW_BEGIN_MS) admitAnew()
+        } catch (error) {
+          await giveBack(call, { owner, unanswered: true })
+          throw error
         }
+        return { kind: 'claimed', claim: await claimed(call, { owner, isPending, started: reply, sentAt, answeredAt }) }
+      }
       case 'completed':
         return { kind: 'completed', result: reply.result, fence: reply.fence }
       case 'mismatch':

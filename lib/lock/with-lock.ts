@@ -98,6 +98,7 @@ async function take<A extends readonly unknown[]>(
     const isOver = requests[0].limit.isOver(readClock(settings.store.runtime.clock))
     if (isOver || settings.onStoreUnavailable === 'reject' || !isAlonceError(error, 'STORE_UNAVAILABLE') || error.key) throw error
     settings.signal?.throwIfAborted()
+    settings.store.admit?.(undefined)?.() // a store that was closed is no outage
     report(requests[0], 'run-unprotected', { code: error.code, reason: error.code })
     return { as: 'unprotected' }
   }

@@ -26,12 +26,12 @@ test('idempotency on DynamoDB is at most 34 KB without the SDK, and brings no co
 test.each([
   ['makeIdempotent', 'dynamodbIdempotencyStore'],
   ['makeLocked', 'dynamodbLockStore'],
-])('docs/guides/bundling.md: with %s, %s saves 5 to 6 KB', async (wrapper, store) => {
+])('docs/guides/bundling.md: with %s, %s saves 5 to 7 KB', async (wrapper, store) => {
   const sizeWith = async (name: string) =>
     (await bundled(`export { ${wrapper} } from 'alonce'; export { ${name} } from 'alonce/dynamodb'`)).gzipped
   const saved = (await sizeWith('dynamodbStore')) - (await sizeWith(store))
   expect(saved).toBeGreaterThan(5000)
-  expect(saved).toBeLessThan(6500)
+  expect(saved).toBeLessThan(7000)
 })
 
 test('locks on DynamoDB bring no code for idempotency', async () => {

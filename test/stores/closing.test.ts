@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { AlonceError, type Store, withIdempotency } from '../../lib/index.ts'
+import { AlonceError, type Store, withIdempotency, withLock } from '../../lib/index.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { startRaftNode } from '../../lib/server/index.ts'
 import { sqliteStore } from '../../lib/stores/sqlite.ts'
@@ -172,6 +172,27 @@ describe('close', () => {
     const takenAtClose = taken
     await world.advance(120_000)
     expect([takenAtClose, taken]).toEqual([9, 9])
+  })
+
+  test('I11 starts no function whose begin has stood in line for long, and gives its record back', async () => {
+    const { store, pay, secondsToClose } = await stage()
+    const [execute, sent] = [store.execute.bind(store), [] as string[]]
+    store.execute = async (command, options) => {
+      sent.push(command.type)
+      if (command.type === 'once.begin') await sleep(store.runtime.timer, 50_000)
+      return execute(command, { ...options, sentAt: undefined })
+    }
+    const paid = pay('last of a burst', 20_000).catch(({ code }) => code)
+    expect(await secondsToClose()).toBe(50)
+    expect([await paid, sent]).toEqual(['STORE_UNAVAILABLE', ['once.begin', 'once.abandon']])
+  })
+
+  test('L1 a lock does not take a closed store for an outage', async () => {
+    const { store, secondsToClose } = await stage()
+    await secondsToClose()
+    store.execute = () => Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'The pool has ended', { maybeApplied: false }))
+    const locked = withLock({ store, key: 'a', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined }, () => 'ran')
+    await expect(locked).rejects.toThrow(/closed/)
   })
 
   test('I11 replays the result that a call was waiting for', async () => {
