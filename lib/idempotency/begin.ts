@@ -29,8 +29,8 @@ interface Unavailable {
 const MAX_STALE = 8
 /** A begin with less than this part of its lease left is of no use. */
 const MIN_SHARE_LEFT = 0.1
-/** A begin that takes longer has stood in the store's line, which may outlast the minute of a `close()`. */
-const SLOW_BEGIN_MS = 5000
+/** A store's line may outlast the minute of a `close()`. After so long in it, a call is admitted anew. */
+const LONG_LINE_MS = 5000
 const GIVE_BACK_MS = 1000
 const MIN_GIVE_BACK_MS = 100
 
@@ -91,20 +91,15 @@ async function tryToBegin(
   for (let refusals = 0, stale = 0; stale < MAX_STALE; ) {
     // Not when the call started: a predecessor may have been asked since, or a large payload hashed.
     const sentAt = readClock(call.plan.store.runtime.clock)
-    const sent = await send(call, { timing, sentAt, isRefused: refusals > 0 })
+    const sent = await send(call, { timing, sentAt, isRefused: refusals > 0, admitAnew })
     if ('kind' in sent) return sent
     const { reply, owner, isPending } = sent
     switch (reply.outcome) {
-      case 'started': {
-        const answeredAt = timing.now()
-        try {
-          if (answeredAt.monotonic - sentAt.monotonic > SLOW_BEGIN_MS) admitAnew()
-        } catch (error) {
-          await giveBack(call, { owner, unanswered: true })
-          throw error
+      case 'started':
+        return {
+          kind: 'claimed',
+          claim: await claimed(call, { owner, isPending, started: reply, sentAt, answeredAt: timing.now() }),
         }
-        return { kind: 'claimed', claim: await claimed(call, { owner, isPending, started: reply, sentAt, answeredAt }) }
-      }
       case 'completed':
         return { kind: 'completed', result: reply.result, fence: reply.fence }
       case 'mismatch':
@@ -128,6 +123,7 @@ interface Sending {
   readonly sentAt: ClockReading
   /** Another attempt is known to run, or to have run: then `run-unprotected` does not apply. */
   readonly isRefused: boolean
+  readonly admitAnew: () => void
 }
 
 interface Sent {
@@ -136,7 +132,7 @@ interface Sent {
   readonly isPending: boolean
 }
 
-async function send(call: Call, { timing, sentAt, isRefused }: Sending): Promise<Sent | Unavailable> {
+async function send(call: Call, { timing, sentAt, isRefused, admitAnew }: Sending): Promise<Sent | Unavailable> {
   const { plan, key, fingerprint, label, limit } = call
   const { store, retainMs, hold } = plan
   const owner = store.runtime.random.id()
@@ -150,9 +146,15 @@ async function send(call: Call, { timing, sentAt, isRefused }: Sending): Promise
   const onDecision = (reply: Reply): void => {
     decided = reply
   }
+  let isClosed = false
+  const onTurn = (at: ClockReading): void => {
+    isClosed = true
+    if (at.monotonic - sentAt.monotonic > LONG_LINE_MS) admitAnew()
+    isClosed = false
+  }
   try {
     const command = { type: 'once.begin', key, owner, leaseMs, retainMs, fingerprint, hold, reconcile, label } as const
-    const options = { sentAt, timeoutMs: limit.requestMs(sentAt), onCopy, onDecision, ...timing.options }
+    const options = { sentAt, timeoutMs: limit.requestMs(sentAt), onCopy, onDecision, onTurn, ...timing.options }
     const refusal = plan.refusalFirst && (await plan.refusalFirst(store, command, options))
     const reply = refusal ?? (await store.execute(command, options))
     // After a result, too: it may be kept no longer when the copy arrives.
@@ -162,7 +164,7 @@ async function send(call: Call, { timing, sentAt, isRefused }: Sending): Promise
     // The attempt is ours, but its checkpoints can't be read.
     if (decided?.outcome === 'started')
       await giveBack(call, { owner, unanswered: decided.crashed !== undefined, pending: isPending })
-    if (decided !== undefined || !isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
+    if (isClosed || decided !== undefined || !isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
     if (error.maybeApplied !== false) await giveBack(call, { owner, unanswered: true })
     if (isRefused || error.key || limit.isOver(readClock(store.runtime.clock))) throw error
     return { kind: 'unavailable', error, timing }

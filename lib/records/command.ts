@@ -257,6 +257,8 @@ export interface SendOptions {
    * command was answered, and only its values are missing.
    */
   readonly onDecision?: ((reply: Reply) => void) | undefined
+  /** Called when its wait in the store's line is over, before anything is sent. What it throws, the call rejects with. */
+  readonly onTurn?: ((at: ClockReading) => void) | undefined
   /** Called when large values go out that lie beside the record, and when they have arrived: until then its lease must go on. */
   readonly onUpload?: ((isUnderWay: boolean) => void) | undefined
   /** Called with the clocks at each answer: the last time before the call resolves or rejects, not at all where there was none. */

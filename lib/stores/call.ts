@@ -75,6 +75,11 @@ export class Call {
     this.#options.onUpload?.(isUnderWay)
   }
 
+  /** Its wait in line is over. @throws why the caller does not want it any more */
+  onTurn(): void {
+    this.#options.onTurn?.(this.at)
+  }
+
   /** An HTTP request goes out. */
   onRequest(): void {
     this.#options.onRequest?.()

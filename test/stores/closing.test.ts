@@ -7,9 +7,12 @@ import { describe, expect, onTestFinished, test } from 'vitest'
 import { AlonceError, type Store, withIdempotency, withLock } from '../../lib/index.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { startRaftNode } from '../../lib/server/index.ts'
+import { closerOf } from '../../lib/stores/closing.ts'
+import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { sqliteStore } from '../../lib/stores/sqlite.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
 import { World } from '../support/world.ts'
 
@@ -174,17 +177,25 @@ describe('close', () => {
     expect([takenAtClose, taken]).toEqual([9, 9])
   })
 
-  test('I11 starts no function whose begin has stood in line for long, and gives its record back', async () => {
-    const { store, pay, secondsToClose } = await stage()
-    const [execute, sent] = [store.execute.bind(store), [] as string[]]
-    store.execute = async (command, options) => {
-      sent.push(command.type)
-      if (command.type === 'once.begin') await sleep(store.runtime.timer, 50_000)
-      return execute(command, { ...options, sentAt: undefined })
-    }
-    const paid = pay('last of a burst', 20_000).catch(({ code }) => code)
-    expect(await secondsToClose()).toBe(50)
-    expect([await paid, sent]).toEqual(['STORE_UNAVAILABLE', ['once.begin', 'once.abandon']])
+  test('I11 refuses the calls of a burst that have stood in line for long, and writes nothing for them', async () => {
+    const world = new World()
+    const runtime = world.client()
+    const database = new MemoryRows(() => world.now)
+    const store = rowStore(
+      {
+        name: 'far',
+        load: (key) => sleep(runtime.timer, 800).then(() => database.load(key)),
+        swap: (...swap) => sleep(runtime.timer, 800).then(() => database.swap(...swap)),
+      },
+      { runtime },
+    )
+    const options = { store, operation: 'pay', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+    const close = closerOf(store, () => undefined)
+    let ran = 0
+    for (let key = 0; key < 1000; key++) withIdempotency({ ...options, key }, () => ran++).catch(String)
+    await world.run(close())
+    expect(ran).toBeLessThan(800)
+    expect((await database.list({ prefix: '', from: undefined, most: 1000 })).rows).toHaveLength(ran)
   })
 
   test('L1 a lock does not take a closed store for an outage', async () => {

@@ -100,6 +100,11 @@ export class RowsCall {
     if (this.#call.remainingMs <= 0) await this.retryAfter(0, new Error('All connections were busy'), true)
   }
 
+  /** @throws why the caller does not want it any more */
+  onTurn(): void {
+    this.#call.onTurn()
+  }
+
   /** How long ago the database told its time, in milliseconds. */
   get clockAgeMs(): number {
     return this.#connection.clock.ageMs(this.#call.at)

@@ -44,6 +44,7 @@ export class Line {
         const served = this.#served
         await call.standInLine(turn, () => this.#served > served)
       }
+      call.onTurn()
     } catch (error) {
       if (!this.#waiting.delete(resolve)) this.#passOn()
       throw error
