@@ -297,7 +297,8 @@ function ownClient(config: DynamoDBClientConfig): Client {
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
   let keptUntilMs = Number.NEGATIVE_INFINITY
-  let refusals = /^UnrecognizedClient/
+  /** A new key has yet to work. If its source has failed, the SDK has taken the next: the machine's role, perhaps without rights. */
+  let isUntried = false
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
@@ -306,7 +307,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
   }
   let client = sdkClient(config, noting)
   const { requestHandler, region } = client.config
-  const transport: Transport = (command, log) => {
+  const transport: Transport = async (command, log) => {
     const nowMs = log.call.at.monotonic
     waitingSinceMs ??= nowMs
     // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has all the time that it needs.
@@ -316,20 +317,25 @@ function ownClient(config: DynamoDBClientConfig): Client {
     }
     ;(command as SdkCommand).input[LOG] = log
     const asked = client
-    return asked.send(command).catch(async (error) => {
+    const isTrial = isUntried
+    try {
+      const output = await asked.send(command)
+      if (isTrial) isUntried = false
+      return output
+    } catch (error) {
       if (asked !== client) throw error
       waitingSinceMs = undefined
+      const name = String(Object(error).name)
       // The SDK tells their end by this machine's clock, which may be behind, and knows nothing of a key that was revoked.
-      const isUnknown = refusals.test(error?.name) && nowMs > keptUntilMs
+      const isUnknown = (/^UnrecognizedClient/.test(name) || (isUntried && /^AccessDenied/.test(name))) && nowMs > keptUntilMs
       if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
-      else if (!/^ExpiredToken/.test(error?.name)) throw error
+      else if (!/^ExpiredToken/.test(name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
-      // If the source fails now, the SDK takes the next in its chain: the machine's role, perhaps without rights.
-      refusals = /^(UnrecognizedClient|AccessDenied)/
-      if (!(await hasNewKey(asked)) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
+      if (await hasNewKey(asked)) isUntried = true
+      else if (isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
       if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
       throw error
-    })
+    }
   }
   return { transport, connections: connectionsOf(client.config) }
 }

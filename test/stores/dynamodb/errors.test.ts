@@ -193,6 +193,23 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await store.read(key)).toBeUndefined()
   })
 
+  test('I40 a key that has worked is kept, though it lacks the right for another request', async () => {
+    let issued = 0
+    const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret' })
+    const gate: { handle(request: object): unknown } = refusingFirstKey()
+    let isDenied = false
+    const handle = (request: object) => gate.handle(isDenied ? { headers: { authorization: 'Credential=role/' } } : request)
+    const store = dynamodbStore({
+      tableName: 'alonce',
+      clientConfig: localConfig({ credentials, requestHandler: { handle } as never }),
+    })
+    await store.read(key).catch(String)
+    expect(await store.read(key)).toBeUndefined()
+    isDenied = true
+    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    expect(issued).toBe(2)
+  })
+
   /** A store that has worked, and whose first credentials have ended. `next` says when the later ones come. */
   async function refreshing(next: (issued: number) => Promise<void> | undefined, whoKnows = 'the SDK', config = {}) {
     let [issued, nowMs, patienceMs] = [0, 0, 0]
