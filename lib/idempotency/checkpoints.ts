@@ -79,7 +79,7 @@ export class Checkpoints {
     if (lease.isClosed || this.#state === 'closed' || (this.#state === 'closing' && !isWithin)) throw lease.endedError()
     lease.assertHeld() // after a pause, the timer that ends the lease may not have fired yet
     // An outage may pass, but a closed store would keep none of the further steps either.
-    if (this.#unsent.size > 0 && !isWithin) this.#claim.call.plan.store.admit?.('running')?.()
+    if (this.#unsent.size > 0) this.#claim.call.plan.store.admit?.('running')?.()
     if (this.#stored.size + this.#own.size >= MAX_CHECKPOINTS) throw tooMany()
     const underLock = innermost('locks')?.steps
     underLock?.admit(owner, outer)

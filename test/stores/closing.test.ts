@@ -159,23 +159,29 @@ describe('close', () => {
     expect(await secondsToClose()).toBeGreaterThanOrEqual(75)
   })
 
-  test('I11 lets a long job begin no more steps once they can’t be stored', async () => {
-    const world = new World()
-    const runtime = world.client()
-    const store = sqliteStore({ path: ':memory:', runtime })
-    let taken = 0
-    withIdempotency({ store, operation: 'payroll', key: 1, onEvent: () => undefined }, async (operation) => {
-      for (let step = 0; step < 30; step++)
-        await operation.checkpoint(`salary ${step}`, () => {
-          taken++
-          return sleep(runtime.timer, 7000)
-        })
-    }).catch(String)
-    await world.run(store.close())
-    const takenAtClose = taken
-    await world.advance(120_000)
-    expect([takenAtClose, taken]).toEqual([9, 9])
-  })
+  test.each([false, true])(
+    'I11 lets a long job begin no more steps once they can’t be stored; within a step: %s',
+    async (isWithin) => {
+      const world = new World()
+      const runtime = world.client()
+      const store = sqliteStore({ path: ':memory:', runtime })
+      let taken = 0
+      withIdempotency({ store, operation: 'payroll', key: 1, onEvent: () => undefined }, async (operation) => {
+        const payAll = async (): Promise<void> => {
+          for (let step = 0; step < 30; step++)
+            await operation.checkpoint(`salary ${step}`, () => {
+              taken++
+              return sleep(runtime.timer, 7000)
+            })
+        }
+        await (isWithin ? operation.checkpoint('all', payAll) : payAll())
+      }).catch(String)
+      await world.run(store.close())
+      const takenAtClose = taken
+      await world.advance(120_000)
+      expect([takenAtClose, taken]).toEqual([9, 9])
+    },
+  )
 
   test('I11 refuses the calls of a burst that have stood in line for long, and writes nothing for them', async () => {
     const world = new World()

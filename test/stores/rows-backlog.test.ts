@@ -183,6 +183,37 @@ test.each([0, 2000])(
   },
 )
 
+test('L1 after a long stall, renewals do not get their turn with too little time for an answer', async () => {
+  const { world, runtime, client, store } = stage(30)
+  const told: string[] = []
+  const onEvent = ({ event }: { event: string }) => void told.push(event)
+  for (let key = 0; key < 233; key++) {
+    void withLock({ store, key, onEvent }, () => sleep(runtime.timer, 200_000)).catch(String)
+    await world.advance(86)
+  }
+  client.freeAtMs = world.now + 12_000
+  await world.advance(70_000)
+  expect(told).not.toContain('lost')
+})
+
+test('I11 after a stall under light traffic, the window of a far store widens quickly for results', () => {
+  const backlog = new Backlog()
+  const stalled = fill(backlog, 0, { most: 6 })
+  for (const entry of stalled) backlog.giveUp(entry, 1000)
+  for (const entry of stalled) backlog.answered(entry, 1300)
+  let round = fill(backlog, 1300)
+  const called: Request[] = []
+  for (const one of Array.from({ length: 2000 }, () => request())) backlog.wait(one, () => called.push(one))
+  for (let nowMs = 1950; nowMs < 6000; nowMs += 650) {
+    for (const entry of round) backlog.answered(entry, nowMs)
+    round = called.splice(0).map((one) => {
+      backlog.leave(one)
+      return backlog.sent(one, nowMs)
+    })
+  }
+  expect(round.length).toBeGreaterThan(100)
+})
+
 test('I11 L1 a quorum of slow members recovers from a stall', async () => {
   const world = new World()
   const runtime = world.client()

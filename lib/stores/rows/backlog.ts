@@ -47,6 +47,8 @@ const slowMs = ({ timeoutMs }: Request): number => Math.min(500, timeoutMs / 2)
 export class Backlog {
   /** How many answers have come in time. */
   served = 0
+  /** And how many at all. */
+  heard = 0
   /** How often the window was full. */
   crowded = 0
   /** In the order of sending. Without those that a later one has overtaken: they are in nobody's way. */
@@ -60,8 +62,8 @@ export class Backlog {
   #misses = 0
   #weight = 0
   #window = Number.POSITIVE_INFINITY
-  /** Up to here it widens quickly: an outage says nothing of how much the store can take. */
-  #threshold = 0
+  /** It was cut while nothing was answered. That says nothing of how much the store can take, so it widens quickly for what has begun. */
+  #isGuess = false
   /** How long the client's queue is to take: half as long as the last request that it has cost. */
   #queueMs = 500
   /** An exponential moving sum of the answers, late ones too, over that time: what fits into such a queue (Little's law). */
@@ -133,6 +135,7 @@ export class Backlog {
   }
 
   answered(entry: Entry, nowMs: number): void {
+    this.heard++
     const { weight, atMs } = this.#answers
     const kept = Math.exp(Math.min(0, atMs - nowMs) / Math.min(this.#queueMs, entry.request.timeoutMs / 2))
     this.#answers = { weight: weight * kept + weightOf(entry.request), atMs: nowMs }
@@ -140,7 +143,8 @@ export class Backlog {
     if (!entry.isGivenUp) {
       this.served++
       this.#misses = 0
-      if (!this.#hasRoom('new')) this.#window += weightOf(entry.request) / (this.#window < this.#threshold ? 1 : this.#window)
+      const isUrgent = this.#isGuess && this.#waiting.renewal.size + this.#waiting.begun.size > 0
+      if (!this.#hasRoom('new')) this.#window += weightOf(entry.request) / (isUrgent ? 1 : this.#window)
       this.#overtake(entry)
     }
     this.#remove(entry)
@@ -156,7 +160,7 @@ export class Backlog {
     const half = Math.min(this.#window, this.#weight) / 2
     // A burst may have been many times what the client takes. Only one that is still answering tells how much that is.
     this.#window = Math.max(MIN_WINDOW, Math.min(half, weight))
-    if (atMs >= this.#narrowedAtMs) this.#threshold = nowMs - atMs < slowMs(request) ? this.#window : half
+    this.#isGuess = nowMs - atMs >= slowMs(request)
     this.#queueMs = (nowMs - sentAtMs) / 2
     this.#narrowedAtMs = this.#fullAtMs = nowMs
   }

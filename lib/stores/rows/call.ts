@@ -183,10 +183,10 @@ export class RowsCall {
     return this.#heldBack !== undefined
   }
 
-  /** `false`: its time was over first. If others were served meanwhile, this is no outage, and the wait costs none of its time. */
+  /** `false`: its time was over first. If others were served meanwhile, this is no outage. */
   async #waitForRoom(request: Request): Promise<boolean> {
     const { backlog } = this.#connection
-    const { served } = backlog
+    const { served, heard } = backlog
     const call = this.#call
     const leftMs = call.remainingMs
     const { promise: turn, resolve } = Promise.withResolvers<void>()
@@ -197,10 +197,9 @@ export class RowsCall {
       hasRoom = backlog.isCalled(request) || (call.remainingMs > 0 && backlog.admits(request, call.at.monotonic))
     }
     backlog.leave(request)
-    if (backlog.served > served) {
-      this.#contendedKey ??= this.#key
-      call.extend(leftMs - call.remainingMs)
-    }
+    if (backlog.served > served) this.#contendedKey ??= this.#key
+    // After late answers too: if each went out with its last milliseconds, none would ever be in time.
+    if (backlog.heard > heard) call.extend(leftMs - call.remainingMs)
     return hasRoom && call.remainingMs > 0
   }
 
