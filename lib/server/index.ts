@@ -17,7 +17,7 @@ export interface EmbeddedNode extends AsyncDisposable {
   readonly store: RaftStore
   /**
    * Answers the requests that it has, hands its leadership over, and frees port and folder. Until then the member keeps the process alive.
-   * First it waits for operations that run on `store`, up to two minutes; not for locks, nor for other clients: stop it last.
+   * First it waits a minute for operations on `store`, another for their inner calls; not for locks or other clients: stop it last.
    */
   stop(): Promise<void>
 }
