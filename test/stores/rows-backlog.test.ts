@@ -351,6 +351,13 @@ test('I11 a slow answer now and then shows no queue', () => {
   expect(fill(backlog, 1000)).toHaveLength(200)
 })
 
+test('I11 a few requests that a new connection has overtaken let no flood in', () => {
+  const backlog = new Backlog()
+  for (const entry of fill(backlog, 0, { most: 6 })) backlog.giveUp(entry, 1000)
+  backlog.answered(backlog.sent(request(), 2000), 2040)
+  expect(fill(backlog, 2040).length).toBeLessThan(20)
+})
+
 test('I11 callers that had little time left show no queue when they give up', () => {
   const backlog = new Backlog()
   for (const entry of fill(backlog, 0)) backlog.giveUp(entry, 100)

@@ -143,7 +143,8 @@ export class Backlog {
     if (!entry.isGivenUp) {
       this.served++
       this.#misses = 0
-      const isUrgent = this.#isGuess && this.#waiting.renewal.size + this.#waiting.begun.size > 0
+      const hasTimeLeft = nowMs - entry.sentAtMs < 0.75 * entry.request.timeoutMs
+      const isUrgent = this.#isGuess && hasTimeLeft && this.#waiting.renewal.size + this.#waiting.begun.size > 0
       if (!this.#hasRoom('new')) this.#window += weightOf(entry.request) / (isUrgent ? 1 : this.#window)
       this.#overtake(entry)
     }
@@ -165,7 +166,7 @@ export class Backlog {
     this.#narrowedAtMs = this.#fullAtMs = nowMs
   }
 
-  /** If many of those had hung, there was no common queue, as with a dead shard. */
+  /** Those that had hung stood in no common queue, as with a dead shard: their like needs room beside the others. */
   #overtake({ request, sentAtMs }: Entry): void {
     let hung = 0
     for (const earlier of this.#entries) {
@@ -173,7 +174,7 @@ export class Backlog {
       if (earlier.isGivenUp) hung += weightOf(earlier.request)
       this.#remove(earlier)
     }
-    if (hung >= this.#window / 2) this.#window = Number.POSITIVE_INFINITY
+    this.#window += hung
   }
 
   #remove(entry: Entry): void {
