@@ -123,6 +123,9 @@ export const hasRun = (error: unknown): boolean => isAlonceError(error, 'CONFIG_
 
 const isObject = (value: unknown): value is { readonly [name: string]: unknown } => typeof value === 'object' && value !== null
 
+export const hasMethod = (value: unknown, name: string): boolean =>
+  isObject(value) && typeof readable(() => value[name]) === 'function'
+
 /** What no entrance can protect, told by the arguments of a call: before anything runs. */
 export function checkCall(...args: readonly unknown[]): void {
   refuseDurable(args)
@@ -135,9 +138,7 @@ export function checkCall(...args: readonly unknown[]): void {
  */
 function refuseDurable(args: readonly unknown[]): void {
   const [event] = args
-  const isInside = args.some(
-    (arg) => isObject(arg) && typeof arg['step'] === 'function' && typeof arg['runInChildContext'] === 'function',
-  )
+  const isInside = args.some((arg) => hasMethod(arg, 'step') && hasMethod(arg, 'runInChildContext'))
   if (!isInside && !(isObject(event) && 'DurableExecutionArn' in event && 'CheckpointToken' in event)) return
   throw configInvalid(
     'fn',
@@ -187,7 +188,7 @@ export function refuseLateReply(fn: { readonly length: number }, [, reply]: read
  * nor would one that a held lock turns away.
  */
 export function refuseServerResponse(args: readonly unknown[], method = 'writeHead'): void {
-  if (args.some((arg) => isObject(arg) && typeof arg[method] === 'function'))
+  if (args.some((arg) => hasMethod(arg, method)))
     throw configInvalid(
       'fn',
       'answers through a web server’s response, which can’t be stored. Use fetchIdempotency of alonce/http, or wrap what it calls.',

@@ -1,3 +1,4 @@
+import { hasMethod } from '../check.ts'
 import type { ClockReading } from '../records/time.ts'
 import { longest } from '../stores/server-clock.ts'
 
@@ -11,13 +12,7 @@ export function findContext(args: readonly unknown[]): LambdaContext | undefined
   return args.find(isContext)
 }
 
-function isContext(value: unknown): value is LambdaContext {
-  return (
-    typeof value === 'object' &&
-    value !== null &&
-    typeof (value as Partial<LambdaContext>).getRemainingTimeInMillis === 'function'
-  )
-}
+const isContext = (value: unknown): value is LambdaContext => hasMethod(value, 'getRemainingTimeInMillis')
 
 /** Infinity where there is no context, or one that says nothing sensible. */
 function remainingMs(context: LambdaContext | undefined): number {

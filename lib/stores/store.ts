@@ -52,7 +52,8 @@ export interface Store {
 
   /**
    * For a store that can be closed: asked before an operation begins. What it returns is called once, when the operation needs the store
-   * no more. `within`: the operation in whose async context it was called, if any.
+   * no more. `within`: the operation in whose async context it was called, if any. A step or a lock may ask too, and leave at once, to learn
+   * whether the store is closed.
    *
    * @throws AlonceError `STORE_UNAVAILABLE` once `close()` was called
    */

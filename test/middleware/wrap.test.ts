@@ -70,12 +70,21 @@ describe('what a function has begun is at its end when its lock is,', () => {
   })
 })
 
-test('I25 a proxy that refuses unknown names comes back from under a lock', async () => {
+describe('a proxy that refuses unknown names, as the environment of envalid,', () => {
   const strict = new Proxy(
     { paid: true },
     { get: (it, name) => (name === 'then' ? undefined : (Reflect.get(it, name) ?? expect.fail())) },
   )
-  expect(await withLock({ store: memoryStore(), key: 'a' }, () => strict)).toBe(strict)
+
+  test('I25 comes back from under a lock', async () => {
+    expect(await withLock({ store: memoryStore(), key: 'a' }, () => strict)).toBe(strict)
+  })
+
+  test('I25 may be an argument', async () => {
+    const pay = async (_id: string, { paid }: typeof strict) => paid
+    expect(await makeIdempotent(pay, options())('p1', strict)).toBe(true)
+    expect(await makeLocked(pay, { store: memoryStore(), key: 'a' })('p1', strict)).toBe(true)
+  })
 })
 
 describe('a lazy query, as those of Prisma, Knex and Mongoose,', () => {
