@@ -325,9 +325,10 @@ function ownClient(config: DynamoDBClientConfig): Client {
     } catch (error) {
       if (asked !== client) throw error
       waitingSinceMs = undefined
-      const name = String(Object(error).name)
-      // The SDK tells their end by this machine's clock, which may be behind, and knows nothing of a key that was revoked.
-      const isUnknown = (/^UnrecognizedClient/.test(name) || (isUntried && /^AccessDenied/.test(name))) && nowMs > keptUntilMs
+      const { name, message } = Object(error)
+      // The SDK tells their end by this machine's clock, which may be behind. It keeps a key that was revoked, and an answer without one.
+      const isNoKey = /^UnrecognizedClient/.test(name) || /credential object is not valid/.test(message)
+      const isUnknown = (isNoKey || (isUntried && /^AccessDenied/.test(name))) && nowMs > keptUntilMs
       if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
       else if (!/^ExpiredToken/.test(name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)

@@ -193,6 +193,12 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await store.read(key)).toBeUndefined()
   })
 
+  test('I40 a source that has once answered without a key is asked again: the SDK would keep that answer for good', async () => {
+    const answers = [{}, { accessKeyId: 'key2', secretAccessKey: 'secret' }]
+    const clientConfig = localConfig({ credentials: async () => answers.shift() as never, requestHandler: refusingFirstKey() })
+    expect(await dynamodbStore({ tableName: 'alonce', clientConfig }).read(key)).toBeUndefined()
+  })
+
   test('I40 a key that has worked is kept, though it lacks the right for another request', async () => {
     let issued = 0
     const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret' })
