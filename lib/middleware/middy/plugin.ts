@@ -80,11 +80,14 @@ class EarlyTimeout {
   }
 }
 
-/** middy's early time-out knows no request: its outcome is marked here, and unwrapped where middy assigns it. */
-function marking(timeoutEarlyResponse: () => unknown): () => Promise<EarlyTimeout> {
-  return async () => {
+/**
+ * middy's early time-out knows no request: its outcome is marked here, and unwrapped where middy assigns it. At once, a promise too: a
+ * handler that ends at middy's abort would win the race, and seem to have ended in time.
+ */
+function marking(timeoutEarlyResponse: () => unknown): () => EarlyTimeout {
+  return () => {
     try {
-      return new EarlyTimeout(await timeoutEarlyResponse())
+      return new EarlyTimeout(timeoutEarlyResponse())
     } catch (error) {
       throw new EarlyTimeout(error)
     }
@@ -116,8 +119,9 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
     initial: response,
     onSet: (value) => {
       if (!Object.hasOwn(request, 'earlyResponse')) trace.answered = true
+      const response = unwrap(value)
       // A query of an ORM runs each time that somebody waits for it.
-      return isPromise(value) ? unrejected(Promise.resolve(value)) : unwrap(value)
+      return isPromise(response) ? unrejected(Promise.resolve(response)) : response
     },
   })
   define(request, 'error', {

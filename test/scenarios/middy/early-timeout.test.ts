@@ -139,6 +139,30 @@ describe.each(hosts)('middy’s early time-out on $name under middy $major', (ho
     await expectLeftToTheLease(s)
   })
 
+  describe.each([
+    ['answers', () => 504, { value: 504 }],
+    ['throws', () => expect.fail('too slow'), { error: { message: 'too slow' } }],
+    ['answers later', () => delay(1, 504), { value: 504 }],
+    ['throws later', () => delay(1).then(() => expect.fail('too slow')), { error: { message: 'too slow' } }],
+  ])('a timeoutEarlyResponse that %s', (_, timeoutEarlyResponse, told) => {
+    test.each(['returns', 'throws'])('I4 L2 is not overtaken by a handler that %s at middy’s abort', async (how) => {
+      const s = await open(host)
+      const { context, timeIsUp } = invocation(INVOCATION_MS)
+      const handler = s
+        .middy(aloncePlugin({ timeoutEarlyResponse }))
+        .use(locked(s.alone))
+        .use(idempotent(s.once))
+        .handler(async (_event: Payment, _context, { signal }) => {
+          timeIsUp()
+          await new Promise((resolve) => signal.addEventListener('abort', resolve))
+          if (how === 'throws') throw signal.reason
+          return 'half done'
+        })
+      expect(await outcome(s.start(handler, payment('p1'), context))).toMatchObject(told)
+      await expectLeftToTheLease(s)
+    })
+  })
+
   test('outside of Lambda, a context with endless time needs timeoutEarlyInMillis: 0, and then the result is stored', async () => {
     const s = await open(host)
     const handler = s
