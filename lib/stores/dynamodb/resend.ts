@@ -109,7 +109,7 @@ export class RetryingSender {
     const dueMs = log.call.at.monotonic + timeoutMs
     let cancel = (): void => undefined
     try {
-      const sent = transport(request.build(), log)
+      const sent = transport(request.build(), log, request.writes)
       // The client may not heed the signal, so we stop listening as well.
       return await new Promise((resolve, reject) => {
         const giveUp = (): void => {
@@ -179,6 +179,8 @@ export class RequestLog {
   isForeign = false
   /** Where the last request went. */
   origin: string | undefined
+  /** The access key that signed it. */
+  keyId: string | undefined
 
   constructor(call: Call, clock: TableClock) {
     this.call = call
@@ -194,6 +196,7 @@ export class RequestLog {
   async note<R extends HandlerResult>({ request: to }: HandlerArgs, request: () => Promise<R>): Promise<R> {
     const { call } = this
     this.origin = to && `${to.hostname}:${to.port}`
+    this.keyId = to?.headers?.['authorization']?.split('/', 1)[0]
     if (this.#requests > 0) {
       this.isRepeated ||= !this.#isRefused
       call.readClock()
@@ -233,7 +236,7 @@ interface Client {
 }
 
 /** Sends a command through a client, notes each HTTP request in the log, and ends when the log's signal aborts. */
-type Transport = (command: object, log: RequestLog) => Promise<unknown>
+type Transport = (command: object, log: RequestLog, writes?: boolean) => Promise<unknown>
 
 /** The log goes with a command's input, under a symbol: no serializer looks at those. */
 const LOG: unique symbol = Symbol('log')
@@ -242,7 +245,7 @@ interface LoggedInput {
 }
 interface HandlerArgs {
   readonly input: LoggedInput
-  readonly request?: { readonly hostname: string; readonly port?: number }
+  readonly request?: { readonly hostname: string; readonly port?: number } & Pick<RawResponse, 'headers'>
 }
 /** As much of the SDK's middleware as we use. */
 type Middleware = (next: (args: HandlerArgs) => Promise<HandlerResult>) => (args: HandlerArgs) => Promise<HandlerResult>
@@ -297,8 +300,8 @@ function ownClient(config: DynamoDBClientConfig): Client {
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
   let keptUntilMs = Number.NEGATIVE_INFINITY
-  /** A new key has yet to work. If its source has failed, the SDK has taken the next: the machine's role, perhaps without rights. */
-  let isUntried = false
+  /** The key of the last write. Another may be the machine's role, without rights: the SDK takes that when a source fails. */
+  let writer: string | undefined
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
@@ -307,7 +310,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
   }
   let client = sdkClient(config, noting)
   const { requestHandler, region } = client.config
-  const transport: Transport = async (command, log) => {
+  const transport: Transport = async (command, log, writes) => {
     const nowMs = log.call.at.monotonic
     waitingSinceMs ??= nowMs
     // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has all the time that it needs.
@@ -317,10 +320,9 @@ function ownClient(config: DynamoDBClientConfig): Client {
     }
     ;(command as SdkCommand).input[LOG] = log
     const asked = client
-    const isTrial = isUntried
     try {
       const output = await asked.send(command)
-      if (isTrial) isUntried = false
+      if (writes) writer = log.keyId
       return output
     } catch (error) {
       if (asked !== client) throw error
@@ -328,12 +330,11 @@ function ownClient(config: DynamoDBClientConfig): Client {
       const { name, message } = Object(error)
       // The SDK tells their end by this machine's clock, which may be behind. It keeps a key that was revoked, and an answer without one.
       const isNoKey = /^UnrecognizedClient/.test(name) || /credential object is not valid/.test(message)
-      const isUnknown = (isNoKey || (isUntried && /^AccessDenied/.test(name))) && nowMs > keptUntilMs
+      const isUnknown = (isNoKey || (log.keyId !== writer && /^AccessDenied/.test(name))) && nowMs > keptUntilMs
       if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
       else if (!/^ExpiredToken/.test(name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
-      if (await hasNewKey(asked)) isUntried = true
-      else if (isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
+      if (!(await hasNewKey(asked)) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
       if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
       throw error
     }

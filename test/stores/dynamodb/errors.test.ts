@@ -123,9 +123,10 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
 
   const refusingFirstKey = (refusal = 'ExpiredTokenException') =>
     ({
-      handle: async (request: { headers: { authorization: string } }) => {
-        const isOld = request.headers.authorization.includes('Credential=key1/')
-        const name = isOld ? refusal : request.headers.authorization.includes('Credential=role/') && 'AccessDeniedException'
+      handle: async ({ headers: { authorization, 'x-amz-target': target = '' } }: { headers: Record<string, string> }) => {
+        const has = (id: string) => authorization?.includes(`Credential=${id}/`)
+        const isDenied = has('role') || (has('reader') && !target.endsWith('GetItem'))
+        const name = has('key1') ? refusal : isDenied && 'AccessDeniedException'
         const answer = Buffer.from(JSON.stringify(name ? coral(name, 'old') : {}))
         const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
         return { response: { statusCode: name ? 400 : 200, headers, body: answer } }
@@ -193,13 +194,27 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await store.read(key)).toBeUndefined()
   })
 
+  const release = { type: 'lock.release', key, owner: 'A' } as const
+
+  test.each(['role', 'reader'])('I40 so it is where the SDK has renewed the keys by itself, and got a %s', async (id) => {
+    const good = { accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date('2100-01-01') }
+    const answers = [good, { accessKeyId: id, secretAccessKey: 'secret' }, { ...good, expiration: new Date('2100-01-01') }]
+    const clientConfig = localConfig({ credentials: async () => answers.shift() as never, requestHandler: refusingFirstKey() })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig })
+    await store.execute(release)
+    good.expiration.setTime(0)
+    if (id === 'reader') await store.read(key)
+    await expect(store.execute(release)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    expect(await store.execute(release)).toMatchObject({ outcome: 'released' })
+  })
+
   test('I40 a source that has once answered without a key is asked again: the SDK would keep that answer for good', async () => {
     const answers = [{}, { accessKeyId: 'key2', secretAccessKey: 'secret' }]
     const clientConfig = localConfig({ credentials: async () => answers.shift() as never, requestHandler: refusingFirstKey() })
     expect(await dynamodbStore({ tableName: 'alonce', clientConfig }).read(key)).toBeUndefined()
   })
 
-  test('I40 a key that has worked is kept, though it lacks the right for another request', async () => {
+  test('I40 a key that has written is kept, though it lacks the right for another request', async () => {
     let issued = 0
     const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret' })
     const gate: { handle(request: object): unknown } = refusingFirstKey()
@@ -210,7 +225,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       clientConfig: localConfig({ credentials, requestHandler: { handle } as never }),
     })
     await store.read(key).catch(String)
-    expect(await store.read(key)).toBeUndefined()
+    await store.execute(release)
     isDenied = true
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(issued).toBe(2)
