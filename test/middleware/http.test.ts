@@ -728,3 +728,20 @@ test('a handler within streamifyResponse is refused before it runs', async () =>
   const handler = httpIdempotency(() => expect.unreachable(), { store: memoryStore(), operation: 'pay' })
   await expect(handler({} as never, { setContentType: () => undefined } as never)).rejects.toMatchObject({ option: 'fn' })
 })
+
+test.each([
+  ['the client’s signal, the hang-up is a failure', ({ signal }: Request) => signal, 2],
+  ['the operation’s signal, the handler outlives its client', () => currentOperation().signal, 1],
+])('docs/guides/http.md: with %s', async (_, signalOf, expected) => {
+  const client = new AbortController()
+  let charges = 0
+  const pay = fetchIdempotency((request) => {
+    charges++
+    client.abort()
+    signalOf(request).throwIfAborted()
+    return new Response('paid')
+  }, options())
+  await pay(new Request(post(), { signal: client.signal })).catch(String)
+  await pay(post())
+  expect(charges).toBe(expected)
+})
