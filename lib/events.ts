@@ -78,15 +78,25 @@ export function emit(event: AlonceEvent, onEvent: OnEvent | undefined): void {
 }
 
 /** Node ends the process when standard error fails twice, as on a full disk. It may still have results to send. */
-export function printWarning(fields: object): void {
+function outliveLog(): void {
   if (process.stderr.listenerCount('error') === 0) process.stderr.on('error', () => undefined)
+}
+
+export function printWarning(fields: object): void {
+  outliveLog()
   console.warn(JSON.stringify(fields))
+}
+
+/** As `process.emitWarning`. */
+export function emitWarning(...warning: [message: string, options?: { readonly type?: string; readonly code?: string }]): void {
+  outliveLog()
+  process.emitWarning(...warning)
 }
 
 const warnOf =
   (name: string) =>
   (error: unknown): void =>
-    process.emitWarning(`alonce: ${name} failed: ${error instanceof Error ? error.message : 'not an Error'}`)
+    emitWarning(`alonce: ${name} failed: ${error instanceof Error ? error.message : 'not an Error'}`)
 
 export const isPromise = (value: unknown): value is PromiseLike<unknown> =>
   typeof value === 'object' && value !== null && typeof (value as { then?: unknown }).then === 'function'

@@ -3,7 +3,7 @@ import { GetItemCommand } from '@aws-sdk/client-dynamodb'
 import { unmarshall } from '@aws-sdk/util-dynamodb'
 import { refuseUnknown, synchronous } from '../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../errors.ts'
-import { isPromise } from '../events.ts'
+import { emitWarning, isPromise } from '../events.ts'
 import { type LegacyOutcome, type LegacyRecords, unrejected } from '../idempotency/options.ts'
 import type { SendOptions } from '../records/command.ts'
 import { Call } from '../stores/call.ts'
@@ -48,7 +48,7 @@ class PowertoolsReader implements LegacyRecords {
     const { runtime, clockGuardMs } = settings.requests
     this.#clock = new TableClock(runtime.clock, clockGuardMs)
     this.#requests = new RetryingSender(settings.requests, this.#clock)
-    if (this.#isOver()) process.emitWarning(OVER)
+    if (this.#isOver()) emitWarning(OVER)
   }
 
   #isOver(): boolean {

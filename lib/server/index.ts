@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { Worker } from 'node:worker_threads'
 import { AlonceError, configInvalid } from '../errors.ts'
+import { emitWarning } from '../events.ts'
 import { closerOf } from '../stores/closing.ts'
 import { type RaftStore, raftStore } from '../stores/raft/store.ts'
 import { type RaftNodeOptions, type ServerEvent, type ServerSettings, serverSettings } from './options.ts'
@@ -54,7 +55,7 @@ export async function startRaftNode(options: RaftNodeOptions = {}): Promise<Embe
 }
 
 function warn({ event, message }: ServerEvent): void {
-  if (event !== 'leader') process.emitWarning(message, { type: 'AlonceWarning', code: 'ALONCE_SERVER' })
+  if (event !== 'leader') emitWarning(message, { type: 'AlonceWarning', code: 'ALONCE_SERVER' })
 }
 
 async function startWorker(

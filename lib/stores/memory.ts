@@ -1,4 +1,5 @@
 import { flag, refuseUnknown } from '../check.ts'
+import { emitWarning } from '../events.ts'
 import type { Command, ReplyTo, SendOptions } from '../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../records/record.ts'
 import { type ClockReading, exactly, type Interval, type Moment } from '../records/time.ts'
@@ -38,7 +39,7 @@ function warnOfOthers(): void {
   const sign = hasWarned ? undefined : signOfOthers()
   if (sign === undefined) return
   hasWarned = true
-  process.emitWarning(
+  emitWarning(
     `memoryStore() keeps locks and results in this process only, and ${sign}: another process does the same work once more. ` +
       'Take a store that they share: await openStore(url) of alonce/url. If there is no other process, say so: memoryStore({ oneProcess: true }).',
     { type: 'AlonceWarning', code: 'ALONCE_MEMORY' },

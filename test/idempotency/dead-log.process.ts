@@ -5,6 +5,7 @@ import { memoryStore } from 'alonce/memory'
 
 /** Makes Alonce warn several times, once nobody reads its standard error any more. */
 await once(process.stdin.resume(), 'end')
-const options = { store: memoryStore(), operation: 'pay', key: undefined, onMissingKey: 'run-unprotected' } as const
+const onEvent = process.argv[2] === 'hook' ? () => Promise.reject(new Error('The log’s disk is full')) : undefined
+const options = { store: memoryStore(), operation: 'pay', key: undefined, onMissingKey: 'run-unprotected', onEvent } as const
 for (let warnings = 0; warnings < 5; warnings++) await withIdempotency(options, () => turn())
 console.log('alive')

@@ -1,5 +1,6 @@
 import { refuseUnknown, wholeNumber } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
+import { emitWarning } from '../../events.ts'
 import { DAY_MS } from '../../records/time.ts'
 import { type Runtime, systemRuntime } from '../../runtime.ts'
 import { rowStore } from '../rows/row-store.ts'
@@ -85,7 +86,7 @@ function watched(member: Rows): Rows {
     const error = isMissing ? missingMember(thrown) : thrown
     if (isFault(error) && !isTold) {
       isTold = true
-      process.emitWarning(`alonce: the quorum has to do without ${member.name}: ${error.message}`)
+      emitWarning(`alonce: the quorum has to do without ${member.name}: ${error.message}`)
     }
     throw error
   }

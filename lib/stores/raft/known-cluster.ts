@@ -1,4 +1,5 @@
 import { isAlonceError } from '../../errors.ts'
+import { emitWarning } from '../../events.ts'
 import type { Answer, ServerHello, Unanswered } from './protocol.ts'
 
 /** A server that must get no request. */
@@ -62,11 +63,8 @@ export const runsAlone = (address: string): string =>
 function warn(address: string, before: ServerHello, { clusterId, restoredAtMs }: ServerHello): void {
   const why =
     restoredAtMs > before.restoredAtMs ? 'It was restored' : 'The server has lost its folder, or two servers share this address'
-  process.emitWarning(
-    `${address} is cluster ${clusterId} now, no longer ${before.clusterId}. ${why}: what has run may run again.`,
-    {
-      type: 'AlonceWarning',
-      code: 'ALONCE_OTHER_CLUSTER',
-    },
-  )
+  emitWarning(`${address} is cluster ${clusterId} now, no longer ${before.clusterId}. ${why}: what has run may run again.`, {
+    type: 'AlonceWarning',
+    code: 'ALONCE_OTHER_CLUSTER',
+  })
 }
