@@ -20,6 +20,7 @@ import {
 import { type Observation, readClock, ServerClock } from '../server-clock.ts'
 import type { Store } from '../store.ts'
 import { EMPTIED, isFault } from './hear.ts'
+import { sparingLaggards } from './laggards.ts'
 import { type Ages, Proposer, type Quorum } from './paxos.ts'
 
 export interface QuorumOptions {
@@ -71,7 +72,8 @@ export function quorumRows(members: readonly Rows[], options: QuorumOptions = {}
   wholeNumber('requestTimeoutMs', requestTimeoutMs, [10, 60_000])
   checkMembers(members)
   const ages = { keepMs: keepMs ?? Number.POSITIVE_INFINITY, graceMs: DAY_MS, ballotMs: MAX_LATE_MS }
-  return new QuorumRows(members.map(watched), { requestTimeoutMs, runtime, ages })
+  const spared = sparingLaggards(members.map(watched), requestTimeoutMs, runtime.clock)
+  return new QuorumRows(spared, { requestTimeoutMs, runtime, ages })
 }
 
 const missingMember = ({ code, message, cause }: AlonceError): AlonceError =>

@@ -1,0 +1,54 @@
+import type { Clock } from '../../runtime.ts'
+import { type Rows, unanswered } from '../rows/rows.ts'
+
+interface Sent {
+  readonly atMs: number
+}
+
+/** What one member has been sent and has not answered. Times are those of the monotonic clock, in milliseconds. */
+class Unanswered {
+  /** In the order of sending. Without those that a later one has overtaken: they are in nobody's way. */
+  readonly #sent = new Set<Sent>()
+  lastSentAtMs = Number.NEGATIVE_INFINITY
+
+  get sinceMs(): number {
+    const [oldest] = this.#sent
+    return oldest?.atMs ?? Number.POSITIVE_INFINITY
+  }
+
+  async send<A>(request: () => Promise<A>, atMs: number): Promise<A> {
+    const sent = { atMs }
+    this.#sent.add(sent)
+    this.lastSentAtMs = atMs
+    try {
+      const answer = await request()
+      for (const earlier of this.#sent) {
+        if (earlier.atMs >= atMs) break
+        this.#sent.delete(earlier)
+      }
+      return answer
+    } finally {
+      this.#sent.delete(sent)
+    }
+  }
+}
+
+/**
+ * The others hide a member that is slower than the load. Its client's queue would grow for ever, and when another member fails, renewals
+ * and results would stand behind it. So a minority that is two time-outs behind is spared, as if it were away. One request in each
+ * time-out still goes to it: a client may never settle what it has lost.
+ */
+export function sparingLaggards(members: readonly Rows[], timeoutMs: number, clock: Clock): Rows[] {
+  const all = members.map((member) => ({ member, open: new Unanswered() }))
+  return all.map(({ member, open }) => {
+    const ask = <A>(request: () => Promise<A>): Promise<A> => {
+      const nowMs = clock.monotonic()
+      const lags = ({ sinceMs }: Unanswered): boolean => nowMs - sinceMs > 2 * timeoutMs
+      const isSpared =
+        lags(open) && nowMs - open.lastSentAtMs < timeoutMs && all.filter((one) => lags(one.open)).length < all.length / 2
+      if (!isSpared) return open.send(request, nowMs)
+      return Promise.reject(unanswered(member.name, new Error('It has yet to answer earlier requests'), false))
+    }
+    return { ...member, load: (key) => ask(() => member.load(key)), swap: (...swap) => ask(() => member.swap(...swap)) }
+  })
+}
