@@ -96,8 +96,9 @@ export function statements(name: string): Statements {
         FROM free WHERE t.key = free.key RETURNING 1
       ) ${outcome}, ${tag(7)}`,
     // An array is computed once; a subquery may be run again for each row, and would then find others.
+    // Without the order, old statistics can make it a scan of the whole table.
     purge: `WITH gone AS (DELETE FROM ${table} WHERE key = ANY (ARRAY(
-        SELECT key FROM ${table} WHERE purge_at < statement_timestamp() LIMIT $1::int FOR UPDATE SKIP LOCKED
+        SELECT key FROM ${table} WHERE purge_at < statement_timestamp() ORDER BY purge_at LIMIT $1::int FOR UPDATE SKIP LOCKED
       )) RETURNING 1) SELECT count(*)::text AS count, ${tag(2)} FROM gone`,
     list: `SELECT r.key AS key, ${SEEN}, ${tag(4)} FROM (SELECT) AS one LEFT JOIN (
         SELECT * FROM ${table} WHERE key > $1 AND key LIKE $2 ORDER BY key LIMIT $3::int

@@ -39,6 +39,8 @@ const MAX_RESULT_BYTES = 6 * 1024 * 1024
 const MAX_HEAD_BYTES = 64 * 1024
 /** One write in so many deletes as many old rows. An operation takes two writes and leaves one row, so this keeps up. */
 const PURGE_EVERY = 100
+/** After a purge that has timed out. */
+const PURGE_REST_MS = 30_000
 const MAX_TRIES = 6
 const CROWD_MS = [4, 500] as const
 const FAILURE_MS = [50, 500] as const
@@ -83,6 +85,7 @@ class RowStore implements Store {
   readonly runtime: Runtime
   readonly within: Store['within']
   readonly #connection: Connection
+  #purgesFromMs = Number.NEGATIVE_INFINITY
   readonly #turns: Turns
   readonly #line: Line
   readonly #seen: LastSeen
@@ -202,8 +205,17 @@ class RowStore implements Store {
   }
 
   #purgeSeldom(): void {
-    const { rows } = this.#connection
+    const { rows, requestTimeoutMs } = this.#connection
+    const { clock, random } = this.runtime
+    if (random.fraction() * PURGE_EVERY >= 1) return
+    const sentAtMs = clock.monotonic()
+    if (sentAtMs < this.#purgesFromMs) return
+    // The server goes on with one that its client has given up, and they would take all its connections.
+    const rest = (): void => {
+      const tookMs = clock.monotonic() - sentAtMs
+      if (tookMs > 0.9 * requestTimeoutMs) this.#purgesFromMs = sentAtMs + tookMs + PURGE_REST_MS
+    }
     // Whatever is wrong, the next command will hear it too.
-    if (this.runtime.random.fraction() * PURGE_EVERY < 1) rows.purge?.(PURGE_EVERY).catch(() => undefined)
+    rows.purge?.(PURGE_EVERY).then(rest, rest)
   }
 }

@@ -1,0 +1,49 @@
+import { PGlite } from '@electric-sql/pglite'
+import { withIdempotency } from 'alonce'
+import { postgresTable } from 'alonce/postgres'
+import { type Rows, rowStore } from 'alonce/rows'
+import { expect, onTestFinished, test } from 'vitest'
+import { sleep } from '../../lib/runtime.ts'
+import { statements } from '../../lib/stores/postgres/sql.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
+import { World } from '../support/world.ts'
+
+/** How many purges 4,000 payments in 20 seconds bring. */
+async function purgesIfEachTakes(ms: number): Promise<number> {
+  const world = new World()
+  const runtime = world.client()
+  const database = new MemoryRows(() => world.now)
+  let purges = 0
+  const rows: Rows = {
+    name: 'rows',
+    load: (key) => database.load(key),
+    swap: (...swap) => database.swap(...swap),
+    purge: () => {
+      purges++
+      return sleep(runtime.timer, ms).then(() => 0)
+    },
+  }
+  const store = rowStore(rows, { runtime })
+  for (let key = 0; key < 4000; key += 20) {
+    for (let one = key; one < key + 20; one++) void withIdempotency({ store, operation: 'pay', key: one }, () => 'paid')
+    await world.advance(100)
+  }
+  return purges
+}
+
+test('I11 purges keep up with the payments, but not if they time out: the server goes on with each', async () => {
+  expect(await purgesIfEachTakes(300)).toBeGreaterThan(40)
+  expect(await purgesIfEachTakes(1000)).toBeLessThan(20)
+})
+
+test('I11 a purge reads no whole table of PostgreSQL, though its statistics still count rows that were purged', async () => {
+  const database = await PGlite.create()
+  onTestFinished(() => database.close())
+  await database.exec(`${postgresTable()};
+    INSERT INTO alonce (key, version, body, purge_at)
+      SELECT n, 1, '', now() + (n * 7919 % 100 - 20) * interval '1 hour' FROM generate_series(1, 30000) n;
+    ANALYZE alonce;
+    DELETE FROM alonce WHERE purge_at < now()`)
+  const plan = await database.query(`EXPLAIN ${statements('alonce').purge}`, [100, 'tag'])
+  expect(JSON.stringify(plan.rows)).not.toContain('Seq Scan')
+})
