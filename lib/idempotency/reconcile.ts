@@ -57,7 +57,8 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
   const timing = claim.startTiming()
   const details = (reason?: string): Details => ({ reason, ...timing.elapsed() })
   try {
-    const decision = checked(await runWithin(attempt.handle, () => describe(attempt).then(decide)))
+    // Not by `then`, whose callbacks zone.js runs in the async context of another call.
+    const decision = checked(await runWithin(attempt.handle, async () => decide(await describe(attempt))))
     claim.report('reconciled', details(typeof decision === 'string' ? decision : Object.keys(decision)[0]))
     return decision
   } catch (error) {
