@@ -32,7 +32,7 @@ export function lockNameOf(name: string): string {
 
 /** What the records' keys begin with, for `alonce ls`. */
 export const prefixOf = (name: string): string =>
-  name.startsWith('once/') ? name : `lock/${normalized(name.replace(/^lock\//, ''))}`
+  name.startsWith('once/') ? normalized(name) : `lock/${normalized(name.replace(/^lock\//, ''))}`
 
 /** 7 and "7" are different keys, so the user must say whether it is JSON. */
 function part(text: string, asJson: boolean): KeyPart {

@@ -1,4 +1,5 @@
 import { hash } from 'node:crypto'
+import { readable } from '../check.ts'
 import type { AlonceRecord, Intervention, LockRecord, OnceRecord, RecordKey } from '../records/record.ts'
 import type { Interval } from '../records/time.ts'
 import {
@@ -134,7 +135,7 @@ function onceView(key: RecordKey, record: OnceRecord, now: Interval): OnceView {
   return {
     kind: 'once',
     key,
-    operation: key.split('/')[1] ?? '',
+    operation: readable(() => decodeURIComponent(key.split('/')[1] ?? '')) ?? '',
     state: onceState(record, now),
     ...commonFields(record),
     owner: owner === undefined ? undefined : digestOf(owner),

@@ -167,6 +167,13 @@ test.skipIf(dynamodbMissing)('O10 ls, get and events show the label of the calle
   expect([ls.out, get.out, JSON.stringify(events)].join()).not.toContain('secret-7')
 })
 
+test.skipIf(dynamodbMissing)('ls finds an operation by its name, as it was given and as its keys have it', async () => {
+  const cli = await newCli()
+  await makeIdempotent(() => 'paid', { store: cli.store, operation: 'pay:out', key: () => 'p1' })()
+  for (const name of ['once/pay:out/', 'once/pay%3Aout/'])
+    expect((await cli.run('ls', name, '--all', '--json')).out).toMatch(/"operation": ?"pay:out"/)
+})
+
 test.skipIf(dynamodbMissing)('O15 ls, get and watch answer "since when?", and why it ended', async () => {
   const cli = await newCli()
   const ago = (hours: number): number => Date.now() - hours * HOUR - 30_000
