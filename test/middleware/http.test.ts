@@ -745,3 +745,15 @@ test.each([
   await pay(post())
   expect(charges).toBe(expected)
 })
+
+test('a cookie is not stored, also where the headers keep the case of their names', async () => {
+  const { store, operation } = options()
+  const execute = vi.spyOn(store, 'execute')
+  const answer = new Response('paid')
+  Object.defineProperty(answer.headers, Symbol.iterator, { value: () => Object.entries({ 'Set-Cookie': 'secret' }).values() })
+  await fetchIdempotency(() => answer, { store, operation })(post())
+  const stored = execute.mock.calls.flatMap(([command]) => ('result' in command ? [command.result?.body] : []))
+  const text = Buffer.from(stored[0] as Uint8Array).toString()
+  expect(text).toContain('paid')
+  expect(text).not.toContain('secret')
+})

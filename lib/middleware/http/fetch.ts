@@ -92,7 +92,7 @@ async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ r
     await answer.body?.cancel()
     return 'streams'
   }
-  const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name)))
+  const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name.toLowerCase())))
   return { kept: { statusCode: statusOf(answer), headers, ...encoded(await bodyOf(answer)) } }
 }
 

@@ -65,7 +65,7 @@ function detailOf({ code }: AlonceError): string {
     case 'IN_PROGRESS':
       return 'A request with this key is still being handled. Send it again later, under the same key.'
     case 'FINGERPRINT_MISMATCH':
-      return 'This key was used with another request. Send a new request under a new key.'
+      return 'This key was used with another request, which may have been carried out. To repeat that one, send the same bytes. Only a new request takes a new key.'
     case 'STORE_UNAVAILABLE':
       return 'The request was not handled. Send it again later, under the same key.'
     case 'OUTCOME_UNCERTAIN':
