@@ -22,6 +22,7 @@ describe('options are checked when the middleware is made', () => {
     ['retainMs', () => idempotent({ ...once, retainMs: Number.NaN })],
     ['requestEnd', () => aloncePlugin({ requestEnd: 'log' as never })],
     ['timeoutEarlyResponse', () => aloncePlugin({ timeoutEarlyResponse: 408 as never })],
+    ['timeoutEarlyResponse', () => aloncePlugin({ timeoutEarlyResponse: async () => 408 })],
     ['config', () => aloncePlugin(null as never)],
   ])('%s', (option, make) => {
     expect(make).toThrowError(expect.objectContaining({ code: 'CONFIG_INVALID', option }))

@@ -1,5 +1,5 @@
 import type middy from '@middy/core'
-import { callable, readable } from '../../check.ts'
+import { callable, readable, synchronous } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { isPromise } from '../../events.ts'
 import { unrejected } from '../../idempotency/options.ts'
@@ -17,7 +17,7 @@ import {
 /** The second argument of middy, as the installed major knows it. */
 export type PluginConfig = NonNullable<Parameters<typeof middy>[1]>
 
-const OURS = ['requestStart', 'beforeHandler', 'requestEnd', 'timeoutEarlyResponse'] as const
+const HOOKS = ['requestStart', 'beforeHandler', 'requestEnd'] as const
 
 /**
  * The safety net under `locked` and `idempotent`, for where middy skips their ends: locks are released, and the operation is
@@ -25,10 +25,10 @@ const OURS = ['requestStart', 'beforeHandler', 'requestEnd', 'timeoutEarlyRespon
  * can't be known it is left to its lease, and the event `completion-failed` tells.
  *
  * A configuration of your own goes in here, hooks and `timeoutEarlyResponse` above all; other options may as well be spread
- * beside it. middy 6 calls `requestEnd` for answers only: there, what an `onError` that throws has skipped is renewed until
+ * beside it. middy before 7.3.1 calls `requestEnd` for answers only: there, what an `onError` that throws has skipped is renewed until
  * the invocation or `timeoutMs` ends. Nothing can change the response any more when `requestEnd` runs.
  *
- * @throws AlonceError `CONFIG_INVALID` when a hook is not a function
+ * @throws AlonceError `CONFIG_INVALID` when a hook is not a function, or `timeoutEarlyResponse` is async
  *
  * @example
  * middy({ ...aloncePlugin(), timeoutEarlyInMillis: 0 }).use(idempotent({ … })).handler(charge)
@@ -37,6 +37,7 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
   checkHooks(config)
   /** From `beforeHandler` to middy's reading of the handler's arguments: one synchronous stretch, so of one request only. */
   let handlerIsNext = false
+  let isWatching = false
   const takeTurn = (): boolean => {
     const turn = handlerIsNext
     handlerIsNext = false
@@ -45,6 +46,7 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
   const hooks: PluginConfig = {
     requestStart(request) {
       if (!request) throw configInvalid('config', 'of aloncePlugin needs middy 6.4.5 or later: update @middy/core.')
+      isWatching = true
       watch(request as MiddyRequest, takeTurn)
       detachContext(request as MiddyRequest)
       config.requestStart?.(request)
@@ -63,12 +65,17 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
   }
   const { timeoutEarlyResponse } = config
   if (!timeoutEarlyResponse) return { ...config, ...hooks }
-  return { ...config, ...hooks, timeoutEarlyResponse: marking(timeoutEarlyResponse) }
+  const answer = (): EarlyTimeout => {
+    if (isWatching) return marked(timeoutEarlyResponse)
+    throw middysTimeout('Another requestStart has taken the place of aloncePlugin’s: pass it to aloncePlugin.')
+  }
+  return { ...config, ...hooks, timeoutEarlyResponse: answer }
 }
 
 function checkHooks(config: PluginConfig): void {
   if (typeof config !== 'object' || config === null) throw configInvalid('config', 'of aloncePlugin must be an object.')
-  for (const name of OURS) callable(name, config[name])
+  for (const name of HOOKS) callable(name, config[name])
+  synchronous('timeoutEarlyResponse', config.timeoutEarlyResponse)
 }
 
 /** The answer or the error of an early time-out, on its way through middy into the request. */
@@ -76,23 +83,27 @@ class EarlyTimeout {
   readonly outcome: unknown
 
   constructor(outcome: unknown) {
-    this.outcome = outcome
+    this.outcome = readable(() => outcome instanceof EarlyTimeout) ? (outcome as EarlyTimeout).outcome : outcome
   }
 }
 
 /**
- * middy's early time-out knows no request: its outcome is marked here, and unwrapped where middy assigns it. At once, a promise too: a
- * handler that ends at middy's abort would win the race, and seem to have ended in time.
+ * middy's early time-out knows no request: its outcome is marked here, and unwrapped where middy assigns it. At once: a handler that ends
+ * at middy's abort would win the race, and seem to have ended in time.
  */
-function marking(timeoutEarlyResponse: () => unknown): () => EarlyTimeout {
-  return () => {
-    try {
-      return new EarlyTimeout(timeoutEarlyResponse())
-    } catch (error) {
-      throw new EarlyTimeout(error)
-    }
+function marked(timeoutEarlyResponse: () => unknown): EarlyTimeout {
+  try {
+    const answer = unrejected(timeoutEarlyResponse())
+    if (isPromise(answer)) throw middysTimeout('timeoutEarlyResponse must answer at once, and has returned a promise.')
+    return new EarlyTimeout(answer)
+  } catch (error) {
+    throw new EarlyTimeout(error)
   }
 }
+
+/** As middy's own, which is recognised without a mark. */
+const middysTimeout = (why: string): Error =>
+  Object.assign(new Error(`The handler has timed out. ${why}`, { cause: { package: '@middy/core' } }), { name: 'TimeoutError' })
 
 /**
  * Watches what middy does to the request, which tells no hook of it: it reads `event` when it calls the handler, and assigns
@@ -119,9 +130,8 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
     initial: response,
     onSet: (value) => {
       if (!Object.hasOwn(request, 'earlyResponse')) trace.answered = true
-      const response = unwrap(value)
       // A query of an ORM runs each time that somebody waits for it.
-      return isPromise(response) ? unrejected(Promise.resolve(response)) : response
+      return isPromise(value) ? unrejected(Promise.resolve(value)) : unwrap(value)
     },
   })
   define(request, 'error', {

@@ -142,8 +142,7 @@ describe.each(hosts)('middy’s early time-out on $name under middy $major', (ho
   describe.each([
     ['answers', () => 504, { value: 504 }],
     ['throws', () => expect.fail('too slow'), { error: { message: 'too slow' } }],
-    ['answers later', () => delay(1, 504), { value: 504 }],
-    ['throws later', () => delay(1).then(() => expect.fail('too slow')), { error: { message: 'too slow' } }],
+    ['answers later', () => delay(1, 504), { error: { name: 'TimeoutError', message: expect.stringContaining('at once') } }],
   ])('a timeoutEarlyResponse that %s', (_, timeoutEarlyResponse, told) => {
     test.each(['returns', 'throws'])('I4 L2 is not overtaken by a handler that %s at middy’s abort', async (how) => {
       const s = await open(host)
@@ -161,6 +160,19 @@ describe.each(hosts)('middy’s early time-out on $name under middy $major', (ho
       expect(await outcome(s.start(handler, payment('p1'), context))).toMatchObject(told)
       await expectLeftToTheLease(s)
     })
+  })
+
+  test('I4 a requestStart that has taken the place of the plugin’s makes no result of a time-out', async () => {
+    const s = await open(host)
+    const { call } = slow(s, { ...aloncePlugin({ timeoutEarlyResponse: () => 504 }), requestStart: () => undefined })
+    expect(await call()).toMatchObject({ error: { name: 'TimeoutError', message: expect.stringContaining('requestStart') } })
+    await expectLeftToTheLease(s)
+  })
+
+  test('a plugin within a plugin gives the time-out’s answer as it is', async () => {
+    const s = await open(host)
+    expect(await slow(s, aloncePlugin(aloncePlugin({ timeoutEarlyResponse: () => 504 }))).call()).toEqual({ value: 504 })
+    await expectLeftToTheLease(s)
   })
 
   test('outside of Lambda, a context with endless time needs timeoutEarlyInMillis: 0, and then the result is stored', async () => {
