@@ -34,6 +34,8 @@ const CREDENTIALS_MS = 5000
 /** AWS takes seconds to learn of a new key, and a source such as Vault makes another each time it is asked. */
 const NEW_KEY_MS = 15_000
 const SAME_KEY_MS = 1000
+/** A good key may lack the right for some request. One that has been denied for so long, and has not written, is no good. */
+const DENIED_MS = 2000
 
 /** Sends requests, again where that can help, within the bounds of a call. */
 export class RetryingSender {
@@ -179,8 +181,6 @@ export class RequestLog {
   isForeign = false
   /** Where the last request went. */
   origin: string | undefined
-  /** The access key that signed it. */
-  keyId: string | undefined
 
   constructor(call: Call, clock: TableClock) {
     this.call = call
@@ -196,7 +196,6 @@ export class RequestLog {
   async note<R extends HandlerResult>({ request: to }: HandlerArgs, request: () => Promise<R>): Promise<R> {
     const { call } = this
     this.origin = to && `${to.hostname}:${to.port}`
-    this.keyId = to?.headers?.['authorization']?.split('/', 1)[0]
     if (this.#requests > 0) {
       this.isRepeated ||= !this.#isRefused
       call.readClock()
@@ -245,7 +244,7 @@ interface LoggedInput {
 }
 interface HandlerArgs {
   readonly input: LoggedInput
-  readonly request?: { readonly hostname: string; readonly port?: number } & Pick<RawResponse, 'headers'>
+  readonly request?: { readonly hostname: string; readonly port?: number }
 }
 /** As much of the SDK's middleware as we use. */
 type Middleware = (next: (args: HandlerArgs) => Promise<HandlerResult>) => (args: HandlerArgs) => Promise<HandlerResult>
@@ -300,8 +299,8 @@ function ownClient(config: DynamoDBClientConfig): Client {
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
   let keptUntilMs = Number.NEGATIVE_INFINITY
-  /** The key of the last write. Another may be the machine's role, without rights: the SDK takes that when a source fails. */
-  let writer: string | undefined
+  /** The first denial since the last write. The key may be revoked, or the machine's role: the SDK takes that when a source fails. */
+  let deniedSinceMs: number | undefined
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
@@ -322,7 +321,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
     const asked = client
     try {
       const output = await asked.send(command)
-      if (writes) writer = log.keyId
+      if (writes) deniedSinceMs = undefined
       return output
     } catch (error) {
       if (asked !== client) throw error
@@ -330,7 +329,9 @@ function ownClient(config: DynamoDBClientConfig): Client {
       const { name, message } = Object(error)
       // The SDK tells their end by this machine's clock, which may be behind. It keeps a key that was revoked, and an answer without one.
       const isNoKey = /^UnrecognizedClient/.test(name) || /credential object is not valid/.test(message)
-      const isUnknown = (isNoKey || (log.keyId !== writer && /^AccessDenied/.test(name))) && nowMs > keptUntilMs
+      const isDenied = /^(AccessDenied|InvalidSignature)/.test(name)
+      if (isDenied) deniedSinceMs ??= nowMs
+      const isUnknown = (isNoKey || (isDenied && nowMs - (deniedSinceMs ?? nowMs) >= DENIED_MS)) && nowMs > keptUntilMs
       if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
       else if (!/^ExpiredToken/.test(name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)

@@ -14,7 +14,7 @@ import { ofTransaction } from '../../../lib/stores/dynamodb/transact.ts'
 import type { Store } from '../../../lib/stores/store.ts'
 import { openDynamoDB } from '../../support/dynamodb-backend.ts'
 import { dynamodbMissing, localConfig, testTable } from '../../support/dynamodb-table.ts'
-import { PATIENCE_MS } from '../../support/patience.ts'
+import { PATIENCE_MS, PATIENT } from '../../support/patience.ts'
 import { World } from '../../support/world.ts'
 
 const key = lockKey('a')
@@ -78,7 +78,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
   test('L1 a client that turns errors into values grants no lock', async () => {
     const [{ tableName }, real] = [await testTable(), new DynamoDBClient(localConfig())]
     const send = (command: never, options: never) => real.send(command, options).catch((error) => ({ error }))
-    const store = dynamodbStore({ tableName, client: { send } as never })
+    const store = dynamodbStore({ tableName, client: { send } as never, ...PATIENT })
     const mine = { ...acquire, key: lockKey(randomUUID()) }
     await store.execute(mine)
     await expect(store.execute({ ...mine, owner: 'B' })).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
@@ -92,7 +92,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     let calls = 0
     const send = (command: never, options: never) =>
       calls++ === 0 ? real.send(command, options) : wrap(() => real.send(command, options))
-    const store = dynamodbStore({ tableName, client: { send } as never })
+    const store = dynamodbStore({ tableName, client: { send } as never, ...PATIENT })
     await store.read(key)
     const mine = { ...acquire, key: lockKey(randomUUID()) }
     await expect(store.execute(mine)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'client' })
@@ -196,15 +196,24 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
 
   const release = { type: 'lock.release', key, owner: 'A' } as const
 
-  test.each(['role', 'reader'])('I40 so it is where the SDK has renewed the keys by itself, and got a %s', async (id) => {
-    const good = { accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date('2100-01-01') }
-    const answers = [good, { accessKeyId: id, secretAccessKey: 'secret' }, { ...good, expiration: new Date('2100-01-01') }]
-    const clientConfig = localConfig({ credentials: async () => answers.shift() as never, requestHandler: refusingFirstKey() })
-    const store = dynamodbStore({ tableName: 'alonce', clientConfig })
+  test.each([
+    ['is of a session that was revoked', 'key1', 'AccessDeniedException'],
+    ['has the secret of another, from a file that was half written', 'key1', 'InvalidSignatureException'],
+    ['is that of a role that may only read', 'reader', undefined],
+  ])('I40 so it is where no write passes any more, because the key %s', async (_, id, refusal) => {
+    let nowMs = 0
+    const first = { accessKeyId: 'key2', secretAccessKey: 'secret' }
+    const answers = [first, { ...first }]
+    const credentials = async () => answers.shift() as never
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey(refusal) })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime, maxAttempts: 1 })
     await store.execute(release)
-    good.expiration.setTime(0)
-    if (id === 'reader') await store.read(key)
-    await expect(store.execute(release)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    first.accessKeyId = id
+    for (nowMs of [1000, 4000]) {
+      await expect(store.execute(release)).rejects.toThrow()
+      await store.read(key).catch(String)
+    }
     expect(await store.execute(release)).toMatchObject({ outcome: 'released' })
   })
 
@@ -214,21 +223,21 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await dynamodbStore({ tableName: 'alonce', clientConfig }).read(key)).toBeUndefined()
   })
 
-  test('I40 a key that has written is kept, though it lacks the right for another request', async () => {
-    let issued = 0
-    const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret' })
+  test('I40 a key that writes is kept, though it lacks the right for another request', async () => {
+    let [issued, nowMs, isDenied] = [0, 0, false]
+    const credentials = async () => ({ accessKeyId: `good${++issued}`, secretAccessKey: 'secret' })
     const gate: { handle(request: object): unknown } = refusingFirstKey()
-    let isDenied = false
     const handle = (request: object) => gate.handle(isDenied ? { headers: { authorization: 'Credential=role/' } } : request)
-    const store = dynamodbStore({
-      tableName: 'alonce',
-      clientConfig: localConfig({ credentials, requestHandler: { handle } as never }),
-    })
-    await store.read(key).catch(String)
-    await store.execute(release)
-    isDenied = true
-    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
-    expect(issued).toBe(2)
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const clientConfig = localConfig({ credentials, requestHandler: { handle } as never })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
+    for (nowMs of [0, 20_000, 40_000]) {
+      isDenied = false
+      await store.execute(release)
+      isDenied = true
+      for (const _ of [1, 2]) await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    }
+    expect(issued).toBe(1)
   })
 
   /** A store that has worked, and whose first credentials have ended. `next` says when the later ones come. */
