@@ -77,9 +77,12 @@ export function emit(event: AlonceEvent, onEvent: OnEvent | undefined): void {
   else if (WARN.has(event.event)) printWarning({ alonce: event.event, ...event })
 }
 
+const ignore = (): void => undefined
+
 /** Node ends the process when standard error fails twice, as on a full disk. It may still have results to send. */
 function outliveLog(): void {
-  if (process.stderr.listenerCount('error') === 0) process.stderr.on('error', () => undefined)
+  // Beside others too: that of a pipe, which each worker thread has, throws the error again.
+  process.stderr.off('error', ignore).on('error', ignore)
 }
 
 export function printWarning(fields: object): void {
