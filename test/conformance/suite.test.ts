@@ -68,6 +68,17 @@ const broken: readonly { readonly bug: string; readonly breaks: (inner: Store) =
     bug: 'answers a re-sent acquire as if it were another’s',
     breaks: (inner) => ({ ...bare(inner), execute: (command, options) => inner.execute(renamed(command, options), options) }),
   },
+  ...Object.entries({
+    'ignores the case of keys': (key: string) => key.toLowerCase(),
+    'cuts keys off': (key: string) => key.slice(0, 255),
+  }).map(([bug, changed]) => ({
+    bug,
+    breaks: (inner: Store): Store => ({
+      ...bare(inner),
+      execute: (command, options) => inner.execute({ ...command, key: changed(command.key) }, options),
+      read: (key, options) => inner.read(changed(key) as never, options),
+    }),
+  })),
   {
     bug: 'forgets when a command was first sent',
     breaks: (inner) => ({

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import type { Fence } from '../../records/record.ts'
+import type { Fence, RecordKey } from '../../records/record.ts'
 import { DAY_MS } from '../../records/time.ts'
 import { AGAIN, type Case } from './trial.ts'
 
@@ -27,6 +27,15 @@ export const lockCases: readonly Case[] = [
       assert.equal(refused.fence, granted.fence)
       const { owner, expiresAtMs, label } = refused.holder
       assert.deepEqual([owner, expiresAtMs, label], ['A', granted.expiresAtMs, 'host-a'])
+    },
+  },
+  {
+    title: 'names that differ only in their case, or after a thousand bytes, are different locks',
+    run: async (t) => {
+      for (const last of ['a', 'A']) {
+        const key = `${t.lock.padEnd(1000, 'x')}${last}` as RecordKey
+        assert.equal((await t.send(t.acquire(`holder-${last}`, { key }))).outcome, 'acquired')
+      }
     },
   },
   {
