@@ -205,6 +205,6 @@ function reportRefusal(report: Report, error: AlonceError, timing: Timing): void
 }
 
 function mismatch(key: RecordKey, status: Mismatch['status']): AlonceError {
-  const message = `This idempotency key was used with another payload (status: ${status}). Send a new request under a new key.`
+  const message = `This idempotency key was used with another payload (status: ${status}). That one may have run: only a new request takes a new key.`
   return new AlonceError('FINGERPRINT_MISMATCH', message, { key })
 }

@@ -40,7 +40,7 @@ export async function consult(
 function refusal(earlier: Exclude<LegacyOutcome, { readonly status: 'completed' }>, key: string): AlonceError {
   if (earlier.status === 'mismatch') {
     const message =
-      'This idempotency key was used with another payload before the change to Alonce. Send a new request under a new key.'
+      'This idempotency key was used with another payload before the change to Alonce. That one may have run: only a new request takes a new key.'
     return new AlonceError('FINGERPRINT_MISMATCH', message, { key })
   }
   const retryAfterMs = Math.ceil(Math.min(MAX_RETRY_MS, Math.max(MIN_RETRY_MS, earlier.leftMs)))
