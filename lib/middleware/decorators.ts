@@ -80,18 +80,18 @@ function decorator(name: string, wrap: (method: Method) => Method): AsyncMethodD
   return decorate as AsyncMethodDecorator<Any[]>
 }
 
-/** What `reflect-metadata` adds to `Reflect`. NestJS keeps routes, guards and schedules there, on the method itself. */
+/** What `reflect-metadata` adds to `Reflect`. NestJS keeps routes, guards and schedules there, on the method or its prototypes. */
 interface ReflectMetadata {
-  getOwnMetadataKeys?(target: object): readonly unknown[]
-  getOwnMetadata?(key: unknown, target: object): unknown
+  getMetadataKeys?(target: object): readonly unknown[]
+  getMetadata?(key: unknown, target: object): unknown
   defineMetadata?(key: unknown, value: unknown, target: object): void
 }
 
 /** The wrapped method with all that other decorators have written on the method before. Those that come later write on this one. */
 function withMetadata(method: Method, wrap: (method: Method) => Method): Method {
   const wrapped = wrap(method)
-  const { getOwnMetadataKeys, getOwnMetadata, defineMetadata } = Reflect as ReflectMetadata
-  for (const key of getOwnMetadataKeys?.(method) ?? []) defineMetadata?.(key, getOwnMetadata?.(key, method), wrapped)
+  const { getMetadataKeys, getMetadata, defineMetadata } = Reflect as ReflectMetadata
+  for (const key of getMetadataKeys?.(method) ?? []) defineMetadata?.(key, getMetadata?.(key, method), wrapped)
   for (const name of Reflect.ownKeys(method)) {
     const property = Object.getOwnPropertyDescriptor(method, name)
     if (property && !Object.hasOwn(wrapped, name)) Object.defineProperty(wrapped, name, property)

@@ -633,9 +633,13 @@ test('I54 two copies of the library in one process see the same operation and th
 })
 
 describe('what other decorators write on a method', () => {
-  /** As `reflect-metadata` keeps it, and NestJS reads it: on the method itself. */
+  /** As `reflect-metadata` keeps it, and NestJS reads it: on the method itself, or on its prototypes. */
   const known = new WeakMap<object, Map<unknown, unknown>>()
+  const inherited = (target: object | null): Map<unknown, unknown> =>
+    new Map(target ? [...inherited(Object.getPrototypeOf(target)), ...(known.get(target) ?? [])] : [])
   const metadata = {
+    getMetadataKeys: (target: object) => [...inherited(target).keys()],
+    getMetadata: (key: unknown, target: object) => inherited(target).get(key),
     getOwnMetadataKeys: (target: object) => [...(known.get(target)?.keys() ?? [])],
     getOwnMetadata: (key: unknown, target: object) => known.get(target)?.get(key),
     defineMetadata: (key: unknown, value: unknown, target: object) =>
@@ -658,6 +662,18 @@ describe('what other decorators write on a method', () => {
       expect(value).not.toBe(method)
       expect(metadata.getOwnMetadataKeys(value).toSorted()).toEqual(['guards', 'route'])
       expect([value['own route'], value['own guards']]).toEqual(['route', 'guards'])
+    } finally {
+      for (const name of Object.keys(metadata)) Reflect.deleteProperty(Reflect, name)
+    }
+  })
+
+  test('I56 and what it has only inherited, as from a decorator of @toss/nestjs-aop', () => {
+    Object.assign(Reflect, metadata)
+    try {
+      const below = set('transaction')({}, 'pay', { value: async () => 1 }).value
+      const descriptor = { value: Object.setPrototypeOf(async () => 1, below) }
+      const decorate = Idempotent(own() as never) as never as ReturnType<typeof set>
+      expect(metadata.getMetadata('transaction', decorate({}, 'pay', descriptor).value)).toBe('transaction')
     } finally {
       for (const name of Object.keys(metadata)) Reflect.deleteProperty(Reflect, name)
     }
