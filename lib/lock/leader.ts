@@ -93,7 +93,7 @@ async function stand(request: LockRequest): Promise<Acquisition | 'unavailable' 
     return await acquire(request)
   } catch (error) {
     if (request.signal?.aborted) return 'stopped'
-    if (isAlonceError(error, 'STORE_UNAVAILABLE') || isAlonceError(error, 'LEASE_EXPIRED')) return 'unavailable'
+    if (isAlonceError(error) && ['STORE_UNAVAILABLE', 'LEASE_EXPIRED', 'LEASE_ENDED'].includes(error.code)) return 'unavailable'
     throw error
   }
 }
