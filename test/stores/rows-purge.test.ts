@@ -36,6 +36,26 @@ test('I11 purges keep up with the payments, but not if they time out: the server
   expect(await purgesIfEachTakes(1000)).toBeLessThan(20)
 })
 
+test('no purge begins after a result: Lambda would freeze it half-way, with a connection of the server', async () => {
+  const database = new MemoryRows(Date.now)
+  const purges = { before: 0, after: 0 }
+  let when: keyof typeof purges
+  const store = rowStore({
+    name: 'rows',
+    load: (key) => database.load(key),
+    swap: (...swap) => database.swap(...swap),
+    purge: async () => purges[when]++,
+  })
+  for (let key = 0; key < 2000; key++) {
+    when = 'before'
+    await withIdempotency({ store, operation: 'pay', key }, () => {
+      when = 'after'
+    })
+  }
+  expect(purges.before).toBeGreaterThan(0)
+  expect(purges.after).toBe(0)
+})
+
 test('I11 a purge reads no whole table of PostgreSQL, though its statistics still count rows that were purged', async () => {
   const database = await PGlite.create()
   onTestFinished(() => database.close())

@@ -37,8 +37,8 @@ const MAX_CLOCK_AGE_MS = 60_000
 const MAX_RESULT_BYTES = 6 * 1024 * 1024
 /** What a record may have beside its result: checkpoints, a queue. */
 const MAX_HEAD_BYTES = 64 * 1024
-/** One write in so many deletes as many old rows. An operation takes two writes and leaves one row, so this keeps up. */
-const PURGE_EVERY = 100
+/** One begin or acquire in so many deletes twice as many old rows. Not a later write: after the last, Lambda freezes the process. */
+const PURGE_EVERY = 50
 /** After a purge that has timed out. */
 const PURGE_REST_MS = 30_000
 const MAX_TRIES = 6
@@ -168,7 +168,7 @@ class RowStore implements Store {
           const answer = await call.swap(key, known.record?.version, rowOf(record))
           if (answer.applied === true) {
             this.#seen.remember(command, record)
-            this.#purgeSeldom()
+            if (OPENING.has(command.type)) this.#purgeSeldom()
             return reply
           }
           known = { record: this.#seen.remember(command, recordOf(answer.row, key)), isFresh: true }
@@ -216,6 +216,6 @@ class RowStore implements Store {
       if (tookMs > 0.9 * requestTimeoutMs) this.#purgesFromMs = sentAtMs + tookMs + PURGE_REST_MS
     }
     // Whatever is wrong, the next command will hear it too.
-    rows.purge?.(PURGE_EVERY).then(rest, rest)
+    rows.purge?.(2 * PURGE_EVERY).then(rest, rest)
   }
 }
