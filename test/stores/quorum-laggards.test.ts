@@ -12,18 +12,18 @@ function stage(requestMs: readonly [number, number, number]) {
   const runtime = world.client()
   const members = requestMs.map((ms) => {
     const database = new MemoryRows(() => world.now)
-    const client = { freeAtMs: 0, is: 'up' as 'up' | 'down' | 'silent' }
-    const queued = async <T>(request: () => Promise<T>): Promise<T> => {
+    const client = { freeAtMs: 0, is: 'up' as 'up' | 'down' | 'silent', hangsFor: '' }
+    const queued = async <T>(key: string, request: () => Promise<T>): Promise<T> => {
       if (client.is === 'down') throw unanswered('member', new Error('connect ECONNREFUSED'), false)
-      if (client.is === 'silent') return new Promise(() => undefined)
+      if (client.is === 'silent' || key === client.hangsFor) return new Promise(() => undefined)
       client.freeAtMs = Math.max(client.freeAtMs, world.now) + ms
       await sleep(runtime.timer, client.freeAtMs - world.now)
       return request()
     }
     const rows: Rows = {
       name: 'member',
-      load: (key) => queued(() => database.load(key)),
-      swap: (...swap) => queued(() => database.swap(...swap)),
+      load: (key) => queued(key, () => database.load(key)),
+      swap: (...swap) => queued(swap[0], () => database.swap(...swap)),
     }
     return Object.assign(client, { rows })
   })
@@ -61,4 +61,16 @@ test('I11 so is one whose client has never settled what it lost', async () => {
   c.is = 'up'
   a.is = 'down'
   expect(await world.run(pay(10))).toBe('paid')
+})
+
+test('L1 a member that hangs for one key is not spared while the majority needs it', async () => {
+  const { world, runtime, store, a, c, told, onEvent } = stage([1, 1, 1])
+  a.is = 'down'
+  c.hangsFor = 'lock/hung'
+  void withLock({ store, key: 'held', onEvent }, () => sleep(runtime.timer, 100_000))
+  for (let second = 0; second < 100; second++) {
+    withLock({ store, key: 'hung', waitMs: 0, onEvent: () => undefined }, () => 0).catch(String)
+    await world.advance(1000)
+  }
+  expect(told).not.toContain('renewal-failed')
 })

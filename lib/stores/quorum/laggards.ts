@@ -10,6 +10,8 @@ class Unanswered {
   /** In the order of sending. Without those that a later one has overtaken: they are in nobody's way. */
   readonly #sent = new Set<Sent>()
   lastSentAtMs = Number.NEGATIVE_INFINITY
+  /** The last request that has ended. */
+  hasFailed = false
 
   get sinceMs(): number {
     const [oldest] = this.#sent
@@ -22,11 +24,15 @@ class Unanswered {
     this.lastSentAtMs = atMs
     try {
       const answer = await request()
+      this.hasFailed = false
       for (const earlier of this.#sent) {
         if (earlier.atMs >= atMs) break
         this.#sent.delete(earlier)
       }
       return answer
+    } catch (error) {
+      this.hasFailed = true
+      throw error
     } finally {
       this.#sent.delete(sent)
     }
@@ -35,8 +41,8 @@ class Unanswered {
 
 /**
  * The others hide a member that is slower than the load. Its client's queue would grow for ever, and when another member fails, renewals
- * and results would stand behind it. So a minority that is two time-outs behind is spared, as if it were away. One request in each
- * time-out still goes to it: a client may never settle what it has lost.
+ * and results would stand behind it. So one that is two time-outs behind is spared while a majority does without it. One request in
+ * each time-out still goes to it: a client may never settle what it has lost.
  */
 export function sparingLaggards(members: readonly Rows[], timeoutMs: number, clock: Clock): Rows[] {
   const all = members.map((member) => ({ member, open: new Unanswered() }))
@@ -44,8 +50,8 @@ export function sparingLaggards(members: readonly Rows[], timeoutMs: number, clo
     const ask = <A>(request: () => Promise<A>): Promise<A> => {
       const nowMs = clock.monotonic()
       const lags = ({ sinceMs }: Unanswered): boolean => nowMs - sinceMs > 2 * timeoutMs
-      const isSpared =
-        lags(open) && nowMs - open.lastSentAtMs < timeoutMs && all.filter((one) => lags(one.open)).length < all.length / 2
+      const isNeeded = (): boolean => all.filter((one) => !one.open.hasFailed && !lags(one.open)).length <= all.length / 2
+      const isSpared = lags(open) && nowMs - open.lastSentAtMs < timeoutMs && !isNeeded()
       if (!isSpared) return open.send(request, nowMs)
       return Promise.reject(unanswered(member.name, new Error('It has yet to answer earlier requests'), false))
     }
