@@ -9,7 +9,7 @@ import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
 /** How many purges 4,000 payments in 20 seconds bring. */
-async function purgesIfEachTakes(ms: number): Promise<number> {
+async function purgesIfEachTakes(ms: number, end = (): number => 0): Promise<number> {
   const world = new World()
   const runtime = world.client()
   const database = new MemoryRows(() => world.now)
@@ -20,7 +20,7 @@ async function purgesIfEachTakes(ms: number): Promise<number> {
     swap: (...swap) => database.swap(...swap),
     purge: () => {
       purges++
-      return sleep(runtime.timer, ms).then(() => 0)
+      return sleep(runtime.timer, ms).then(end)
     },
   }
   const store = rowStore(rows, { runtime })
@@ -31,9 +31,10 @@ async function purgesIfEachTakes(ms: number): Promise<number> {
   return purges
 }
 
-test('I11 purges keep up with the payments, but not if they time out: the server goes on with each', async () => {
-  expect(await purgesIfEachTakes(300)).toBeGreaterThan(40)
-  expect(await purgesIfEachTakes(1000)).toBeLessThan(20)
+test('I11 purges keep up with the payments, but slow ones do not pile up on the server', async () => {
+  expect(await purgesIfEachTakes(100)).toBeGreaterThan(40)
+  expect(await purgesIfEachTakes(500, () => expect.fail('Query read timeout'))).toBe(1)
+  expect(await purgesIfEachTakes(60_000)).toBe(1)
 })
 
 test('no purge begins after a result: Lambda would freeze it half-way, with a connection of the server', async () => {

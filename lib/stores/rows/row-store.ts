@@ -39,8 +39,9 @@ const MAX_RESULT_BYTES = 6 * 1024 * 1024
 const MAX_HEAD_BYTES = 64 * 1024
 /** One begin or acquire in so many deletes twice as many old rows. Not a later write: after the last, Lambda freezes the process. */
 const PURGE_EVERY = 50
-/** After a purge that has timed out. */
 const PURGE_REST_MS = 30_000
+/** A client may never settle what it has lost. */
+const PURGE_LOST_MS = 600_000
 const MAX_TRIES = 6
 const CROWD_MS = [4, 500] as const
 const FAILURE_MS = [50, 500] as const
@@ -204,18 +205,19 @@ class RowStore implements Store {
     await call.retryAfter(backOffMs(this.runtime.random, failures - 1, FAILURE_MS), error, failures >= MAX_TRIES)
   }
 
+  /** One at a time, and with a rest after a failure: the server goes on with one that its client has given up. */
   #purgeSeldom(): void {
-    const { rows, requestTimeoutMs } = this.#connection
+    const { rows } = this.#connection
     const { clock, random } = this.runtime
-    if (random.fraction() * PURGE_EVERY >= 1) return
-    const sentAtMs = clock.monotonic()
-    if (sentAtMs < this.#purgesFromMs) return
-    // The server goes on with one that its client has given up, and they would take all its connections.
-    const rest = (): void => {
-      const tookMs = clock.monotonic() - sentAtMs
-      if (tookMs > 0.9 * requestTimeoutMs) this.#purgesFromMs = sentAtMs + tookMs + PURGE_REST_MS
+    if (random.fraction() * PURGE_EVERY >= 1 || clock.monotonic() < this.#purgesFromMs) return
+    const rest = (ms: number): void => {
+      this.#purgesFromMs = clock.monotonic() + ms
     }
+    rest(PURGE_LOST_MS)
     // Whatever is wrong, the next command will hear it too.
-    rows.purge?.(2 * PURGE_EVERY).then(rest, rest)
+    rows.purge?.(2 * PURGE_EVERY).then(
+      () => rest(0),
+      () => rest(PURGE_REST_MS),
+    )
   }
 }
