@@ -2,6 +2,9 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { currentOperation, withIdempotency } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { expect, onTestFinished, test } from 'vitest'
+import { rowStore } from '../../lib/stores/rows/row-store.ts'
+import type { Rows } from '../../lib/stores/rows/rows.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
 /** zone.js runs the callbacks of all promises of a turn in one async context, and leaves `await` alone. */
@@ -24,4 +27,17 @@ test('reconcile finds its own operation, also where a library has patched the pr
   await world.advance(70_000)
   loseContextInThen()
   expect(await world.run(withIdempotency(options, () => 0))).toBe(2)
+})
+
+test('a call that has waited for its turn at a row still asks its own tenant’s database', async () => {
+  const world = new World()
+  const tenant = new AsyncLocalStorage<MemoryRows>()
+  const [ann, bob] = [new MemoryRows(() => world.now), new MemoryRows(() => world.now)]
+  const own = () => tenant.getStore() as MemoryRows
+  const chosen: Rows = { name: 'rows', load: (key) => own().load(key), swap: (...swap) => own().swap(...swap) }
+  const options = { store: rowStore(chosen, { runtime: world.client() }), operation: 'pay', key: 'p1' }
+  const pay = (rows: MemoryRows, receipt: string) => tenant.run(rows, () => withIdempotency(options, () => receipt))
+  await world.run(pay(ann, 'for Ann'))
+  tenant.run(ann, loseContextInThen)
+  expect(await world.run(Promise.all([pay(ann, 'again'), pay(bob, 'for Bob')]))).toEqual(['for Ann', 'for Bob'])
 })

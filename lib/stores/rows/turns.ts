@@ -17,13 +17,19 @@ export class Turns {
 
   async take<T>(key: string, work: (hasWaited: boolean) => Promise<T>): Promise<T> {
     const before = this.#last.get(key)
-    const turn = before === undefined ? work(false) : this.#after(before).then(() => work(true))
+    const turn = before === undefined ? work(false) : this.#later(before, work)
     this.#last.set(key, turn)
     try {
       return await turn
     } finally {
       if (this.#last.get(key) === turn) this.#last.delete(key)
     }
+  }
+
+  /** Not by `then`, whose callbacks zone.js runs in the async context of another call, and so perhaps of another tenant. */
+  async #later<T>(before: Promise<unknown>, work: (hasWaited: boolean) => Promise<T>): Promise<T> {
+    await this.#after(before)
+    return work(true)
   }
 
   /** Resolves when that turn has ended, however it did, or has taken too long. */
