@@ -69,6 +69,18 @@ describe.skipIf(dynamodbMissing)('alonce doctor', () => {
     expect(absent).toMatchObject({ status: 1, out: expect.stringContaining('-> For development, run: alonce table create') })
   })
 
+  test.each([
+    ['nginx/1.22.1', 'warning'],
+    ['openresty', 'warning'],
+    ['Server', 'ok'],
+  ])('the clock, when the replies come from "%s": %s', async (name, severity) => {
+    const { endpoint, close } = await gateway({ name })
+    const { findings } = await (await newCli()).json<Report>('doctor', '--endpoint', endpoint).finally(close)
+    const clock = findings.find(({ check }) => check === 'clock')
+    expect(clock?.severity).toBe(severity)
+    expect(/proxy_pass_header Date/.test(clock?.remedy ?? '')).toBe(severity === 'warning')
+  })
+
   test('reports each missing permission, and what needs it', async () => {
     const { tableName } = await testTable()
     const denied = ['UpdateItem', 'Scan', 'TransactWriteItems', 'DescribeTimeToLive', 'DescribeContinuousBackups']

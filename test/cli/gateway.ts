@@ -9,6 +9,8 @@ export interface Refusals {
   /** Default: `AccessDeniedException`. */
   readonly deniedAs?: string
   readonly stripDate?: boolean
+  /** What it calls itself in the header `Server`. */
+  readonly name?: string
   /** How many requests it answers before it is gone. */
   readonly answers?: number
 }
@@ -25,12 +27,14 @@ export async function gateway({
   denied = [],
   deniedAs = 'AccessDeniedException',
   stripDate = false,
+  name = 'Server',
   answers = Number.POSITIVE_INFINITY,
 }: Refusals): Promise<Gateway> {
   const actions = new Set<string>()
   let left = answers
   const server = createServer(async (request, response) => {
     response.sendDate = !stripDate
+    response.setHeader('server', name)
     const target = String(request.headers['x-amz-target'])
     actions.add(target.split('.')[1] ?? '')
     const body = Buffer.concat(await request.toArray())

@@ -27,13 +27,41 @@ export async function diagnose(connection: Connection): Promise<readonly Finding
   const { client, tableName, runtime } = connection
   // Without the guard for takeovers: this compares the clocks as they are.
   const clock = new TableClock(runtime.clock, 0)
-  const describe = send<DescribeTableCommandOutput>({ ...connection, clock }, new DescribeTableCommand({ TableName: tableName }))
+  const command = new DescribeTableCommand({ TableName: tableName })
+  const answeredBy = serverOf(command)
+  const describe = send<DescribeTableCommandOutput>({ ...connection, clock }, command)
   const table = await orFinding(describe, 'table.schema', 'dynamodb:DescribeTable')
   const seen = { wallMs: runtime.clock.wall(), server: clock.known ? clock.now() : undefined }
   if ('check' in table && table.severity === 'error') return [table]
   const aboutTable = 'check' in table ? [table] : await describedFindings(connection, table.Table ?? {})
   const permissions = await permissionFindings(connection)
-  return [...aboutTable, ...permissions, clockFinding(seen), await retryFinding(client)]
+  return [...aboutTable, ...permissions, proxyFinding(answeredBy()) ?? clockFinding(seen), await retryFinding(client)]
+}
+
+/** The header `Server` of the reply to a command, once there is one. */
+function serverOf(command: DescribeTableCommand): () => string {
+  let name = ''
+  command.middlewareStack.add(
+    (next) => async (args) => {
+      const result = await next(args)
+      name = (result.response as { headers: { server?: string } }).headers.server ?? ''
+      return result
+    },
+    { step: 'deserialize', priority: 'low' },
+  )
+  return () => name
+}
+
+/** nginx replaces `Date` and `Server` with its own, unless it is told to pass them on. Only the second can be seen. */
+function proxyFinding(server: string): Finding | undefined {
+  if (!/^(nginx|openresty|tengine)\b/i.test(server)) return undefined
+  return {
+    check: 'clock',
+    severity: 'warning',
+    found: "the replies come through nginx, which by default puts its own time in the place of DynamoDB's",
+    remedy:
+      'Leases would go by its clock. Set "proxy_pass_header Date;" there, and "proxy_pass_header Server;" to end this warning.',
+  }
 }
 
 async function describedFindings({ client, tableName }: Connection, table: TableDescription): Promise<readonly Finding[]> {
