@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 
 // The disk that has refused a result may be the log's too, and the process still has that result to send.
-test.each(['event', 'hook', 'pipe'])('I11 a warning that can’t be written does not end the process: %s', async (of) => {
+test.each(['event', 'hook', 'pipe', 'worker'])('I11 a warning that can’t be written does not end the process: %s', async (of) => {
   const child = spawn(process.execPath, ['--conditions=@alonce/source', join(import.meta.dirname, 'dead-log.process.ts'), of])
   await once(child.stderr.destroy(), 'close')
   child.stdin.end()
