@@ -87,9 +87,10 @@ class Acceptor {
    */
   async accept(ballot: number, value: Row | undefined): Promise<Answer> {
     if (this.promised > ballot) return this.read()
-    const answer = await this.#swap(ballot, { promised: ballot + 1, accepted: ballot, value })
+    const next = { promised: ballot + 1, accepted: ballot, value }
+    const answer = await this.#swap(ballot, next)
     // A client library that sends twice is refused by its own first sending.
-    return { ...answer, yes: answer.register.accepted === ballot || answer.yes }
+    return { ...answer, yes: isSame(answer.register, next) || answer.yes }
   }
 
   async #swap(ballot: number, next: Register): Promise<Answer> {
@@ -202,7 +203,9 @@ export class Proposer {
 
     // Phase 2: what follows on the newest value, for that may have been chosen. One ballot is for one value.
     this.#promised = 0
-    const row = this.#living(newest(ayes(promises)))
+    const last = newest(ayes(promises), this.#quorum)
+    if (!last) return undefined
+    const row = this.#living(last)
     const next = change.on(row)
     const wasInDoubt = change.inDoubt
     change.inDoubt ||= next !== row
@@ -228,7 +231,8 @@ export class Proposer {
     const { name, runtime, clock, majority, requestTimeoutMs } = this.#quorum
     const enough = (answers: readonly Answer[]): boolean => {
       const count = ayes(answers).length
-      return count >= majority || (count === 0 && phase === undefined && chosen(answers, majority) !== undefined)
+      if (count >= majority) return newest(ayes(answers), this.#quorum) !== undefined
+      return count === 0 && phase === undefined && chosen(answers, majority) !== undefined
     }
     const sent = readClock(runtime.clock)
     const heard = await hear(asked, { majority, enough, patienceMs, timeoutMs: requestTimeoutMs }, runtime)
@@ -251,14 +255,30 @@ export class Proposer {
 
 const ayes = (answers: readonly Answer[]): readonly Answer[] => answers.filter(({ yes }) => yes === true)
 
-const newest = (answers: readonly Answer[]): Register =>
-  answers.map(({ register }) => register).reduce((a, b) => (b.accepted > a.accepted ? b : a))
+/** The ballot alone does not tell: copies of a process, as from a memory snapshot, share its promise, and may each send a value. */
+const isSame = (a: Register, b: Register): boolean =>
+  a.accepted === b.accepted && a.value?.version === b.value?.version && a.value?.body === b.value?.body
+
+const votesFor = (one: Register, answers: readonly Answer[]): number =>
+  answers.filter(({ register }) => isSame(register, one)).length
+
+/**
+ * What was accepted under the largest ballot. Of several such values, the one that may have a majority, as in Lamport's "Fast Paxos" (2006).
+ * `undefined`: more than one may, and only the other members can tell.
+ */
+function newest(answers: readonly Answer[], { members, majority }: Quorum): Register | undefined {
+  const registers = answers.map(({ register }) => register)
+  const last = registers.reduce((a, b) => (b.accepted > a.accepted ? b : a))
+  const unheard = members.length - answers.length
+  const [first = last, ...others] = registers.filter(
+    (one) => one.accepted === last.accepted && votesFor(one, answers) + unheard >= majority,
+  )
+  return others.every((other) => isSame(other, first)) ? first : undefined
+}
 
 /** What a majority has accepted under one ballot. Nothing newer was chosen when the first of them was asked. */
 const chosen = (answers: readonly Answer[], majority: number): Register | undefined =>
-  answers
-    .map(({ register }) => register)
-    .find(({ accepted }) => answers.filter(({ register }) => register.accepted === accepted).length >= majority)
+  answers.find(({ register }) => votesFor(register, answers) >= majority)?.register
 
 /** Any two majorities share a clock: so of two who judge a lease by such intervals, only one can be right. */
 const hull = (answers: readonly Answer[]): Interval => ({

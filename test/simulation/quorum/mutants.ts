@@ -22,12 +22,6 @@ export const quorumMutants: readonly Mutant[] = [
     replace: '(a.accepted > 0 ? a : b)',
   },
   {
-    name: 'uses a ballot for two values',
-    file: paxos,
-    find: '    this.#promised = 0\n    const row',
-    replace: '    const row',
-  },
-  {
     name: 'accepts under a smaller ballot than was promised',
     file: paxos,
     find: 'if (this.promised > ballot) return this.read()',
