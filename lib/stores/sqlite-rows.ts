@@ -29,7 +29,7 @@ interface SqliteStatement {
 
 /** Waiting for another process stops this one, so it is short: the row store tries again. */
 const BUSY_MS = 250
-/** After so many in a row the other stands still. More would keep this process from hearing the other members of a quorum. */
+/** After so many in a row the other may stand still. More would keep this process from hearing the other members of a quorum. */
 const MAX_VAIN_WAITS = 12
 
 // With `synchronous = NORMAL` a power cut could take back the last commits: a lock would be granted twice.
@@ -57,6 +57,7 @@ export class FileRows implements Rows {
   #isLogRewritten = false
   /** Since the last write. */
   #vainWaits = 0
+  #dataVersion: unknown
 
   constructor(database: SqliteDatabase, clock: Clock = systemClock) {
     this.#database = database
@@ -117,6 +118,13 @@ export class FileRows implements Rows {
     return { row: found && rowOf(found), now: exactly(this.#clock.wall()) }
   }
 
+  /** Since this was last asked. One who keeps writing must be waited for: a single try hardly ever hits a gap. */
+  #haveOthersWritten(): boolean {
+    const before = this.#dataVersion
+    this.#dataVersion = readable(() => Object(this.#database.prepare('PRAGMA data_version').get()).data_version) ?? before
+    return before !== undefined && before !== this.#dataVersion
+  }
+
   async #transaction<A>(begin: string, work: (statements: Statements) => A): Promise<A> {
     let isCommitting = false
     const waits = this.#vainWaits < MAX_VAIN_WAITS
@@ -125,7 +133,7 @@ export class FileRows implements Rows {
       this.#statements ??= prepared(this.#database)
       if (begin !== 'BEGIN') this.#rewriteLog()
       this.#database.exec(begin)
-      if (begin !== 'BEGIN') this.#vainWaits = 0
+      if (begin !== 'BEGIN') [this.#vainWaits, this.#dataVersion] = [0, undefined]
       try {
         const answer = work(this.#statements)
         isCommitting = true
@@ -136,7 +144,7 @@ export class FileRows implements Rows {
         throw error
       }
     } catch (error) {
-      if (isBusy(error)) this.#vainWaits++
+      if (isBusy(error)) this.#vainWaits = !waits && this.#haveOthersWritten() ? 0 : this.#vainWaits + 1
       throw failure(error, isCommitting)
     } finally {
       if (!waits) readable(() => this.#database.exec(`PRAGMA busy_timeout = ${BUSY_MS}`))

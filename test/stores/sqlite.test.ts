@@ -147,6 +147,27 @@ test('so does one that has locked the file before this process first uses it', a
   rows.close()
 })
 
+test('I11 a process that writes all the time is waited for: a try without waiting would hardly ever hit a gap', async () => {
+  const path = join(folder, 'busy.db')
+  const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
+  const waits: unknown[] = []
+  const exec = (sql: string): void => {
+    if (sql === 'BEGIN IMMEDIATE') waits.push(database.prepare('PRAGMA busy_timeout').get()?.['timeout'])
+    database.exec(sql.replace(/(busy_timeout = )[1-9]\d*/, '$11'))
+  }
+  const rows = new FileRows({ exec, prepare: (sql) => database.prepare(sql) as never, close: () => database.close() })
+  const write = (key: string) => rows.swap(key, undefined, { ...row(1), untilMs: EVER })
+  await write('first')
+  other.exec('BEGIN IMMEDIATE')
+  for (let round = 0; round < 40; round++) {
+    other.exec('UPDATE alonce SET version = version + 1; COMMIT; BEGIN IMMEDIATE')
+    await expect(write('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  }
+  expect(waits.slice(-20).filter((ms) => ms === 1).length).toBeGreaterThan(15)
+  other.close()
+  rows.close()
+})
+
 describe('rows', () => {
   const rows = sqliteRows({ path: join(folder, 'rows.db') })
   afterAll(() => rows.close())
