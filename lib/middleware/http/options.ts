@@ -25,7 +25,7 @@ export interface HttpIdempotencyOptions<Q>
   readonly storeWhen?: ((statusCode: number) => boolean) | undefined
   /**
    * Headers of the response that are neither stored nor replayed; the first caller gets them. `Set-Cookie` is never stored.
-   * Default: those that carry credentials or ask for them.
+   * Default: the usual ones that carry credentials or ask for them, as `docs/reference/options.md` lists them. Yours replace these.
    */
   readonly omitHeaders?: readonly string[] | undefined
   readonly statuses?: Partial<ProblemStatuses> | undefined
@@ -68,7 +68,12 @@ const CREDENTIALS = [
   'Authentication-Info',
   'Proxy-Authentication-Info',
   'Cookie',
+  'Api-Key',
   'X-Api-Key',
+  'X-Auth-Token',
+  'X-Access-Token',
+  'X-Refresh-Token',
+  'X-CSRF-Token',
   'X-Amz-Security-Token',
 ]
 const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/

@@ -25,6 +25,8 @@ describe.each(places)('$name', (place) => {
       Authorization: `Bearer ${secret}`,
       'Proxy-Authenticate': `Basic realm="${secret}"`,
       'x-api-key': secret,
+      'X-Auth-Token': secret,
+      'X-Refresh-Token': secret,
       'X-Trace': 'kept',
     }
     const { call } = s.serve(async () => ({ status: 200, headers, cookies: [`session=${secret}; Secure`, 'theme=dark'] }))
