@@ -1,5 +1,6 @@
 import { createConnection, Socket } from 'node:net'
 import type { AbstractConnector, RedisOptions } from 'ioredis'
+import { readable } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { systemRuntime } from '../runtime.ts'
 import { lookup } from './lookup.ts'
@@ -132,9 +133,11 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
       const nowMs = systemRuntime.clock.monotonic()
       if (isClosed || sql !== asked || nowMs - replacedAtMs < timeoutMs) return
       replacedAtMs = nowMs
+      // It reads the certificates of the URL, and nobody could catch an error here. The old pool still has them.
+      sql = readable(connect) ?? asked
+      if (sql === asked) return
       // Later, and then at once: with any patience, version 3 would connect again for what it has queued, and keep those connections.
       systemRuntime.timer.after(timeoutMs, () => void asked.end({ timeout: 0 }).catch(() => undefined), 'background')
-      sql = connect()
     }
     const answered = asked.unsafe(text, values).finally(systemRuntime.timer.after(timeoutMs, replace, 'background'))
     answered.then(

@@ -113,6 +113,24 @@ test.skipIf(missing)(
   },
 )
 
+test.skipIf(missing)('I11 postgres: a certificate that can’t be read after a slow request does not end the process', async () => {
+  const file = join(folder, 'gone.pem')
+  writeFileSync(file, '')
+  const url = `${serverUrl('postgres')}?sslmode=disable&sslrootcert=${file}`
+  const { client, close } = (await withPostgres(url, 60_000)) ?? notInstalled('PostgreSQL', 'postgres')
+  await askOf(client)('SELECT 1', [])
+  rmSync(file)
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const slow = askOf(client)('SELECT 1', [])
+  vi.advanceTimersByTime(60_000)
+  await slow
+  vi.advanceTimersByTime(60_000)
+  vi.useRealTimers()
+  expect(await askOf(client)('SELECT 1', [])).toHaveLength(1)
+  await close()
+})
+
 describe.skipIf(missing)('a connection that has gone silent is replaced within one command', () => {
   const TIMEOUT_MS = 1000
   const clients = {
