@@ -14,7 +14,7 @@ import { SimulatedDisk } from '../../simulation/disk.ts'
 import { identity, meta, small } from '../log/sample.ts'
 import { bytes, text } from './text.ts'
 
-const settings = nodeSettings({ partsInFlight: 3, partRetryTicks: 3, maxPartAttempts: 2 })
+const SETTINGS = nodeSettings({ partsInFlight: 3, partRetryTicks: 3, maxPartAttempts: 2 })
 const snapshot = { index: 9 as LogIndex, term: 2 as Term, configuration: NO_MEMBERS, data: NO_DATA }
 
 const soon = (): Promise<void> => new Promise(setImmediate)
@@ -27,7 +27,7 @@ class Given {
   readonly sender: SnapshotSender
   readonly receiver: SnapshotReceiver
 
-  private constructor(log: RaftLog) {
+  private constructor(log: RaftLog, settings: typeof SETTINGS) {
     const send = (message: PeerMessage): unknown =>
       message.type === 'SnapshotPart' ? this.parts.push(message) : this.responses.push(message as SnapshotPartResp)
     const ports = { log, settings, network: { send }, tasks: new Tasks((error) => this.journal.push(String(error))) }
@@ -43,10 +43,10 @@ class Given {
     })
   }
 
-  static async begun(latest = 9): Promise<Given> {
+  static async begun(latest = 9, settings = SETTINGS): Promise<Given> {
     const log = await openLog(new SimulatedDisk(), identity, { ...small, sliceBytes: 2 })
     await log.installSnapshot(meta(latest, 2), [bytes('aabbccdd')])
-    const given = new Given(log)
+    const given = new Given(log, settings)
     await given.begin()
     return given
   }
@@ -98,6 +98,16 @@ describe('a snapshot transfer', () => {
     expect(given.positions).toEqual([0, 1, 2, 0])
     await given.deliver(3, 0, 5, 4, 5)
     expect(given.journal).toEqual(['aabbccdd', 'delivered'])
+  })
+
+  test('R12 learns that a line is slow: parts that are only late are not sent again and again', async () => {
+    const given = await Given.begun(9, nodeSettings({}))
+    for (const part of [0, 1, 2, 3, 4]) {
+      given.tick(10)
+      await given.deliver(part)
+    }
+    expect(given.journal).toEqual(['aabbccdd', 'delivered'])
+    expect(given.positions).toEqual([0, 1, 2, 3, 4, 0, 1])
   })
 
   test('fails after enough attempts, and tells the protocol', async () => {

@@ -20,12 +20,14 @@ export class Outgoing {
   #received = 0
   #silentTicks = 0
   #stalledTicks = 0
+  #retryTicks: number
   #isCancelled = false
   #resume: (() => void) | undefined
 
   constructor(ports: OutgoingPorts, transfer: number) {
     this.#ports = ports
     this.#transfer = transfer
+    this.#retryTicks = ports.settings.partRetryTicks
   }
 
   /** Resolves when the file is no longer needed. */
@@ -60,8 +62,12 @@ export class Outgoing {
     const { network, settings, ended } = this.#ports
     const [oldest] = this.#inFlight
     if (++this.#silentTicks >= patienceTicks(settings)) ended('failed')
-    // Only the oldest: the follower keeps the later ones, and a slow network must not be given more.
-    else if (oldest && ++this.#stalledTicks % settings.partRetryTicks === 0) network.send(oldest)
+    else if (oldest && ++this.#stalledTicks >= this.#retryTicks) {
+      // Only the oldest: the follower keeps the later ones. And ever more rarely: a slow network must not be given more.
+      network.send(oldest)
+      this.#stalledTicks = 0
+      this.#retryTicks = Math.min(2 * this.#retryTicks, patienceTicks(settings) / 2)
+    }
   }
 
   cancel(): void {
