@@ -17,9 +17,10 @@ export interface Certificate {
 /** @throws AlonceError `CONFIG_INVALID` */
 export async function readCertificate(files: TlsFiles, known?: Certificate): Promise<Certificate> {
   try {
-    const [cert = '', key = '', ca = ''] = await Promise.all(
-      [files.cert, files.key, files.ca].map((path) => readFile(path, 'utf8')),
-    )
+    // In turn: on a mount that hangs, each read keeps one of the four threads that the log needs too.
+    const cert = await readFile(files.cert, 'utf8')
+    const key = await readFile(files.key, 'utf8')
+    const ca = await readFile(files.ca, 'utf8')
     if (known?.pem.cert === cert && known.pem.key === key && known.pem.ca === ca) return known
     const [{ subject = '', validTo }] = [new X509Certificate(cert), new X509Certificate(ca)]
     if (key === '') throw new Error('the key is empty')
@@ -40,6 +41,7 @@ export class Certificates {
   readonly #report: (event: ServerEvent) => void
   #warnedDays: number | undefined
   #failures = 0
+  #isReading = false
 
   constructor(files: TlsFiles, first: Certificate, report: (event: ServerEvent) => void) {
     this.#files = files
@@ -49,6 +51,8 @@ export class Certificates {
 
   /** Reads the files again, and warns of the end. @returns whether there is a new certificate */
   async refresh(nowMs: number): Promise<boolean> {
+    if (this.#isReading) return false
+    this.#isReading = true
     const before = this.current
     try {
       this.current = await readCertificate(this.#files, before)
@@ -56,6 +60,8 @@ export class Certificates {
     } catch (error) {
       // Not at the first time: certificate and key are replaced one after the other.
       if (++this.#failures === 2) this.#tell(`The old certificate stays in use. ${(error as Error).message}`)
+    } finally {
+      this.#isReading = false
     }
     const { subject, endsAtMs } = this.current
     const end = `${subject} ${endsAtMs > nowMs ? 'ends' : 'has ended'} on ${new Date(endsAtMs).toISOString().slice(0, 10)}`

@@ -1,5 +1,6 @@
 import { exec } from 'node:child_process'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
@@ -75,4 +76,15 @@ test('it warns 30, 7 and 1 days before the end, and at the end; a damaged file c
   writeFileSync(files.key, '')
   expect(await certificates.refresh(0)).toBe(false)
   expect(certificates.current).toBe(first)
+})
+
+test('a file that hangs is not read again meanwhile: that would take the threads that the log needs', async () => {
+  const { files } = await authority(40)
+  const certificates = new Certificates(files, await readCertificate(files), () => undefined)
+  rmSync(files.key)
+  await promisify(exec)(`mkfifo ${files.key}`)
+  const hanging = certificates.refresh(0)
+  const next = await Promise.race([certificates.refresh(0), new Promise((resolve) => setImmediate(resolve, 'hangs too'))])
+  await writeFile(files.key, '')
+  expect([next, await hanging]).toEqual([false, false])
 })
