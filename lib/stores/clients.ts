@@ -1,5 +1,6 @@
 import { createConnection, Socket } from 'node:net'
 import type { AbstractConnector, RedisOptions } from 'ioredis'
+import type { Sql } from 'postgres'
 import { readable } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { systemRuntime } from '../runtime.ts'
@@ -70,7 +71,15 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
   // Each new client reads the certificates of the URL. The pool makes it where nobody could catch an error.
   function FailingLater(config: object): object {
     try {
-      return new Client(config)
+      const client = new Client(config)
+      const login = client.connect.bind(client)
+      // The pool forgets a login that has failed on our side, as without a password, and the server would wait a minute for it.
+      const connect = (done: (error: unknown) => void): void =>
+        login((error: unknown) => {
+          if (error) client.connection.stream.destroy()
+          done(error)
+        })
+      return Object.assign(client, { connect })
     } catch (error) {
       return Object.assign(new Client(), { connect: (done: (error: unknown) => void) => process.nextTick(done, error) })
     }
@@ -119,36 +128,70 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
       connection: { application_name: 'alonce' },
       onnotice: () => undefined,
     })
-  let sql = connect()
-  let replacedAtMs = Number.NEGATIVE_INFINITY
-  let isClosed = false
-  const close = (): Promise<void> => {
-    isClosed = true
-    return sql.end({ timeout: seconds })
-  }
+  const pool = new ReplacedPool(connect, timeoutMs)
   // Its own `query_timeout` cancels. A commit that waits for a synchronous replica then counts without it, and a failover forgets it.
   const unsafe = (text: string, values: never[]): Promise<readonly unknown[]> => {
-    const asked = sql
-    const replace = (): void => {
-      const nowMs = systemRuntime.clock.monotonic()
-      if (isClosed || sql !== asked || nowMs - replacedAtMs < timeoutMs) return
-      replacedAtMs = nowMs
-      // It reads the certificates of the URL, and nobody could catch an error here. The old pool still has them.
-      sql = readable(connect) ?? asked
-      if (sql === asked) return
-      // Later, and then at once: with any patience, version 3 would connect again for what it has queued, and keep those connections.
-      systemRuntime.timer.after(timeoutMs, () => void asked.end({ timeout: 0 }).catch(() => undefined), 'background')
-    }
-    const answered = asked.unsafe(text, values).finally(systemRuntime.timer.after(timeoutMs, replace, 'background'))
+    const asked = pool.current
+    const suspect = (): void => pool.replace(asked, answered)
+    const answered = asked.unsafe(text, values).finally(systemRuntime.timer.after(timeoutMs, suspect, 'background'))
     answered.then(
-      ([answer]) => isFromReplica(answer) && replace(),
-      (error) => isReadOnly(error) && replace(),
+      ([answer]) => isFromReplica(answer) && pool.replace(asked),
+      // What the server has not said may be a certificate's fault, and only a new pool reads those again.
+      (error) => (isReadOnly(error) ? pool.replace(asked) : error?.severity === undefined && suspect()),
     )
     return answered
   }
   const client = { unsafe, options: { max: MAX_CONNECTIONS } }
-  return { client, close }
+  return { client, close: () => pool.close() }
 }
+
+/** A pool of `postgres` can't give up single connections, so it is replaced as a whole: at most once in a time-out. */
+class ReplacedPool {
+  current: Sql
+  readonly #connect: () => Sql
+  readonly #timeoutMs: number
+  #isReplacing = false
+  #isClosed = false
+
+  constructor(connect: () => Sql, timeoutMs: number) {
+    this.current = connect()
+    this.#connect = connect
+    this.#timeoutMs = timeoutMs
+  }
+
+  /** `suspect`: a request that may only have been slow. A new login may be refused, so the old pool comes back if only it answers. */
+  replace(old: Sql, suspect?: Promise<unknown>): void {
+    if (this.#isClosed || this.#isReplacing || this.current !== old) return
+    // It reads the certificates of the URL, and nobody could catch an error here.
+    const next = readable(this.#connect)
+    if (!next) return
+    this.current = next
+    this.#isReplacing = true
+    const answering = new Set<Sql>()
+    const note = (sql: Sql, answer: Promise<unknown>): void => void answer.then(() => answering.add(sql), ignore)
+    if (suspect !== undefined) {
+      note(old, suspect)
+      for (const sql of [old, next]) note(sql, sql.unsafe('SELECT 1'))
+    }
+    const decide = (): void => {
+      this.#isReplacing = false
+      if (!this.#isClosed && answering.has(old) && !answering.has(next))
+        this.current = old
+        // Later, and then at once: with any patience, version 3 would connect again for what it has queued, and keep those connections.
+      ;(this.current === old ? next : old).end({ timeout: 0 }).catch(ignore)
+    }
+    // In two halves: if the process stands still for one, answers are read in the other.
+    const wait = (then: () => void) => systemRuntime.timer.after(this.#timeoutMs / 2, then, 'background')
+    wait(() => wait(decide))
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true
+    return this.current.end({ timeout: this.#timeoutMs / 1000 })
+  }
+}
+
+const ignore = (): void => undefined
 
 /** As the connector of `ioredis`, which has no option for look-ups. */
 function connectorOf(Base: typeof AbstractConnector): NonNullable<RedisOptions['Connector']> {
@@ -164,8 +207,11 @@ function connectorOf(Base: typeof AbstractConnector): NonNullable<RedisOptions['
       const { host, port = 0, family, path, tls } = this.#options
       const to = path ? { path } : { host, port, family, lookup }
       this.stream = tls ? process.getBuiltinModule('node:tls').connect(Object.assign(to, tls)) : createConnection(to)
-      return this.stream.once('error', (error) => {
+      const { stream } = this
+      // After an error of TLS the socket lives on, and a second error, which `ioredis` does not hear, would end the process.
+      return stream.on('error', (error) => {
         this.firstError = error
+        stream.destroy()
       })
     }
   }

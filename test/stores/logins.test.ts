@@ -1,0 +1,112 @@
+import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
+import { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Duplex } from 'node:stream'
+import { getCACertificates, setDefaultCACertificates, TLSSocket } from 'node:tls'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { notInstalled, withIoredis, withNodeRedis, withPg, withPostgres } from '../../lib/stores/clients.ts'
+import { askOf } from '../../lib/stores/postgres/client.ts'
+import { serverMissing, serverUrl } from '../support/servers.ts'
+
+const CLIENTS = [
+  ['pg', withPg],
+  ['postgres', withPostgres],
+] as const
+
+async function askerOf(connected: typeof withPg, url: string, timeoutMs: number) {
+  const { client, close } = (await connected(url, timeoutMs)) ?? notInstalled('PostgreSQL', 'pg')
+  onTestFinished(close)
+  return async (text: string) => (await askOf(client)(text, []))[0]
+}
+
+/** @returns the URL of a server that does this with a connection after its first message */
+async function serving(serve: (socket: Socket) => void): Promise<URL> {
+  const server = createServer((socket) => socket.on('error', () => undefined).once('data', () => serve(socket)))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => void server.close())
+  return Object.assign(new URL(serverUrl('postgres')), { port: (server.address() as AddressInfo).port })
+}
+
+function certificate() {
+  const cwd = mkdtempSync(join(tmpdir(), 'alonce-logins-'))
+  onTestFinished(() => rmSync(cwd, { recursive: true }))
+  const made = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert -subj /CN=localhost'
+  execFileSync('openssl', `${made} -addext subjectAltName=DNS:localhost,IP:127.0.0.1`.split(' '), { cwd, stdio: 'ignore' })
+  return { file: join(cwd, 'cert'), pem: { cert: readFileSync(join(cwd, 'cert')), key: readFileSync(join(cwd, 'key')) } }
+}
+
+describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
+  test.each(CLIENTS)('I11 %s takes up a certificate that was renewed in its file', async (_, connected) => {
+    const [old, renewed] = [certificate(), certificate()]
+    const url = await serving((socket) => {
+      socket.write('S')
+      const near = new TLSSocket(socket, { isServer: true, ...renewed.pem })
+      const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1')
+      for (const side of [near, far]) side.on('error', () => undefined).on('close', () => [near.destroy(), far.destroy()])
+      near.pipe(far).pipe(near)
+    })
+    const ask = await askerOf(connected, `${url}?sslmode=verify-full&sslrootcert=${old.file}`, 2000)
+    await expect(ask('SELECT 1')).rejects.toThrow('certificate')
+    copyFileSync(renewed.file, old.file)
+    await expect.poll(() => ask('SELECT 1 AS one')).toEqual({ one: 1 })
+  })
+
+  test('I11 postgres goes back to its connections after a request that was only slow, if new logins are refused', async () => {
+    const admin = await askerOf(withPg, serverUrl('postgres'), 60_000)
+    await admin('CREATE ROLE slow_once LOGIN')
+    const ask = await askerOf(withPostgres, Object.assign(new URL(serverUrl('postgres')), { username: 'slow_once' }).href, 60_000)
+    const session = await ask('SELECT pg_backend_pid()')
+    await admin('ALTER ROLE slow_once NOLOGIN')
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldAdvanceTime: true })
+    onTestFinished(() => void vi.useRealTimers())
+    const slow = ask('SELECT 1')
+    vi.advanceTimersByTime(60_000)
+    await slow
+    await expect(ask('SELECT 1')).rejects.toThrow('not permitted to log in')
+    await vi.advanceTimersByTimeAsync(60_000)
+    expect(await ask('SELECT pg_backend_pid()')).toEqual(session)
+  })
+
+  test('pg leaves no half login on the server when it has no password: they would take all its connections', async () => {
+    const askForScram = Buffer.from('R\0\0\0\x17\0\0\0\x0aSCRAM-SHA-256\0\0', 'latin1')
+    const challenge = Buffer.from('R\0\0\0\x09\0\0\0\x0br', 'latin1')
+    const sockets: Socket[] = []
+    const url = await serving((socket) => {
+      sockets.push(socket.once('data', () => socket.write(challenge)))
+      socket.write(askForScram)
+    })
+    const ask = await askerOf(withPg, url.href, 60_000)
+    await expect(ask('SELECT 1')).rejects.toThrow('password')
+    await expect.poll(() => sockets.map(({ closed }) => closed)).toEqual([true])
+  })
+})
+
+test.each([
+  ['ioredis', withIoredis],
+  ['redis', withNodeRedis],
+])('I11 %s: a damaged record of TLS fails its request, and not the process', async (name, connected) => {
+  const { pem } = certificate()
+  let damaged = 0
+  const server = createServer((raw) => {
+    // A stream between the two, or TLS would take the socket for itself.
+    const secure = new TLSSocket(Duplex.from({ readable: raw, writable: raw }) as Socket, { isServer: true, ...pem })
+    for (const side of [raw, secure]) side.on('error', () => undefined)
+    secure.once('data', () => {
+      damaged++
+      raw.write(Buffer.concat([Buffer.from([23, 3, 3, 0, 32]), Buffer.alloc(32)]))
+    })
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => void server.close())
+  const trusted = getCACertificates()
+  setDefaultCACertificates([pem.cert])
+  onTestFinished(() => setDefaultCACertificates(trusted))
+  const url = `rediss://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const { client, close } = (await connected(url, 1000)) ?? notInstalled('Redis', name)
+  for (let request = 0; request < 2; request++) await expect(client.sendCommand(['PING'])).rejects.toThrow()
+  expect(damaged).toBeGreaterThan(0)
+  await close()
+})
