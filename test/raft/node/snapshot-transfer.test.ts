@@ -107,7 +107,18 @@ describe('a snapshot transfer', () => {
       await given.deliver(part)
     }
     expect(given.journal).toEqual(['aabbccdd', 'delivered'])
-    expect(given.positions).toEqual([0, 1, 2, 3, 4, 0, 1])
+    expect(given.positions).toEqual([0, 1, 2, 3, 4, 0, 0])
+  })
+
+  test('R12 on a quick line, parts that a broken connection has lost are sent again as soon as ever', async () => {
+    const given = await Given.begun(9, nodeSettings({}))
+    await given.deliver(0)
+    for (const repeated of [5, 6, 7, 8]) {
+      given.tick(4)
+      expect(given.parts).toHaveLength(repeated + 1)
+      await given.deliver(repeated)
+    }
+    expect(given.journal).toEqual(['aabbccdd', 'delivered'])
   })
 
   test('fails after enough attempts, and tells the protocol', async () => {

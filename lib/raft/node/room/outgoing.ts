@@ -20,14 +20,14 @@ export class Outgoing {
   #received = 0
   #silentTicks = 0
   #stalledTicks = 0
-  #retryTicks: number
+  /** The least time that a part has taken: what the line needs for one. */
+  #quickestTicks: number | undefined
   #isCancelled = false
   #resume: (() => void) | undefined
 
   constructor(ports: OutgoingPorts, transfer: number) {
     this.#ports = ports
     this.#transfer = transfer
-    this.#retryTicks = ports.settings.partRetryTicks
   }
 
   /** Resolves when the file is no longer needed. */
@@ -53,6 +53,7 @@ export class Outgoing {
     if (received <= this.#received) return
     const acknowledged = this.#inFlight.splice(0, received - this.#received)
     this.#received = received
+    this.#quickestTicks = Math.min(this.#quickestTicks ?? this.#stalledTicks, this.#stalledTicks)
     this.#stalledTicks = 0
     this.#resume?.()
     if (acknowledged.at(-1)?.isLast) this.#ports.ended('delivered')
@@ -61,13 +62,10 @@ export class Outgoing {
   tick(): void {
     const { network, settings, ended } = this.#ports
     const [oldest] = this.#inFlight
+    const retryTicks = Math.max(settings.partRetryTicks, Math.ceil(1.5 * (this.#quickestTicks ?? 0)))
     if (++this.#silentTicks >= patienceTicks(settings)) ended('failed')
-    else if (oldest && ++this.#stalledTicks >= this.#retryTicks) {
-      // Only the oldest: the follower keeps the later ones. And ever more rarely: a slow network must not be given more.
-      network.send(oldest)
-      this.#stalledTicks = 0
-      this.#retryTicks = Math.min(2 * this.#retryTicks, patienceTicks(settings) / 2)
-    }
+    // Only the oldest, for the follower keeps the later ones. And not while a slow line may still be carrying it.
+    else if (oldest && ++this.#stalledTicks % retryTicks === 0) network.send(oldest)
   }
 
   cancel(): void {

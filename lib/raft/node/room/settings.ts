@@ -10,7 +10,7 @@ export interface RoomSettings {
   readonly roomRetryTicks: number
   /** Parts of a snapshot that are sent and not yet acknowledged. */
   readonly partsInFlight: number
-  /** Ticks without progress after which a part of a snapshot is sent again. Each time doubles it for that transfer. */
+  /** Ticks without progress after which a part of a snapshot is sent again; more on a line that is slower than that. */
   readonly partRetryTicks: number
   /** After this many times `partRetryTicks` without a response, the transfer has failed. */
   readonly maxPartAttempts: number
