@@ -76,7 +76,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
       // The pool forgets a login that has failed on our side, as without a password, and the server would wait a minute for it.
       const connect = (done: (error: unknown) => void): void =>
         login((error: unknown) => {
-          if (error) client.connection.stream.destroy()
+          if (error) client.connection?.stream.destroy() // `pg-native` has none
           done(error)
         })
       return Object.assign(client, { connect })
@@ -129,15 +129,16 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
       onnotice: () => undefined,
     })
   const pool = new ReplacedPool(connect, timeoutMs)
+  const hasFiles = /[?&]ssl(rootcert|cert|key)=/.test(url)
   // Its own `query_timeout` cancels. A commit that waits for a synchronous replica then counts without it, and a failover forgets it.
   const unsafe = (text: string, values: never[]): Promise<readonly unknown[]> => {
     const asked = pool.current
-    const suspect = (): void => pool.replace(asked, answered)
-    const answered = asked.unsafe(text, values).finally(systemRuntime.timer.after(timeoutMs, suspect, 'background'))
+    const onSlow = (): void => pool.replace(asked, answered)
+    const answered = asked.unsafe(text, values).finally(systemRuntime.timer.after(timeoutMs, onSlow, 'background'))
     answered.then(
       ([answer]) => isFromReplica(answer) && pool.replace(asked),
       // What the server has not said may be a certificate's fault, and only a new pool reads those again.
-      (error) => (isReadOnly(error) ? pool.replace(asked) : error?.severity === undefined && suspect()),
+      (error) => (isReadOnly(error) ? pool.replace(asked) : hasFiles && error?.severity === undefined && pool.renew(asked)),
     )
     return answered
   }
@@ -150,7 +151,7 @@ class ReplacedPool {
   current: Sql
   readonly #connect: () => Sql
   readonly #timeoutMs: number
-  #isReplacing = false
+  #tried: Sql | undefined
   #isClosed = false
 
   constructor(connect: () => Sql, timeoutMs: number) {
@@ -159,30 +160,43 @@ class ReplacedPool {
     this.#timeoutMs = timeoutMs
   }
 
-  /** `suspect`: a request that may only have been slow. A new login may be refused, so the old pool comes back if only it answers. */
-  replace(old: Sql, suspect?: Promise<unknown>): void {
-    if (this.#isClosed || this.#isReplacing || this.current !== old) return
-    // It reads the certificates of the URL, and nobody could catch an error here.
-    const next = readable(this.#connect)
+  /** Leaves the old pool at once. After a request that may only have been `slow`, it comes back if it answers and the new one does not. */
+  replace(old: Sql, slow?: Promise<unknown>): void {
+    const answering = new Set<Sql>()
+    const next = this.#tryBeside(old, (tried) => (answering.has(old) && !answering.has(tried) ? old : tried))
     if (!next) return
     this.current = next
-    this.#isReplacing = true
-    const answering = new Set<Sql>()
-    const note = (sql: Sql, answer: Promise<unknown>): void => void answer.then(() => answering.add(sql), ignore)
-    if (suspect !== undefined) {
-      note(old, suspect)
-      for (const sql of [old, next]) note(sql, sql.unsafe('SELECT 1'))
-    }
+    if (slow === undefined) return
+    slow.then(() => answering.add(old), ignore)
+    for (const sql of [old, next]) sql.unsafe('SELECT 1').then(() => answering.add(sql), ignore)
+  }
+
+  /** Leaves the old pool only for one that answers: it may have working connections, where no new one can be made. */
+  renew(old: Sql): void {
+    const next = this.#tryBeside(old, () => this.current)
+    next?.unsafe('SELECT 1').then(() => {
+      if (this.#tried === next && !this.#isClosed) this.current = next
+    }, ignore)
+  }
+
+  /** Makes a second pool. After a time-out, `choose` says which of the two stays. */
+  #tryBeside(old: Sql, choose: (tried: Sql) => Sql): Sql | undefined {
+    if (this.#isClosed || this.#tried !== undefined || this.current !== old) return undefined
+    // It reads the certificates of the URL, and nobody could catch an error here.
+    const next = readable(this.#connect)
+    if (!next) return undefined
+    this.#tried = next
     const decide = (): void => {
-      this.#isReplacing = false
-      if (!this.#isClosed && answering.has(old) && !answering.has(next))
-        this.current = old
-        // Later, and then at once: with any patience, version 3 would connect again for what it has queued, and keep those connections.
-      ;(this.current === old ? next : old).end({ timeout: 0 }).catch(ignore)
+      this.#tried = undefined
+      if (!this.#isClosed) this.current = choose(next)
+      const left = this.current === old ? next : old
+      // Later, and then at once: with any patience, version 3 would connect again for what it has queued, and keep those connections.
+      left.end({ timeout: 0 }).catch(ignore)
     }
     // In two halves: if the process stands still for one, answers are read in the other.
     const wait = (then: () => void) => systemRuntime.timer.after(this.#timeoutMs / 2, then, 'background')
     wait(() => wait(decide))
+    return next
   }
 
   close(): Promise<void> {

@@ -23,8 +23,10 @@ async function askerOf(connected: typeof withPg, url: string, timeoutMs: number)
 }
 
 /** @returns the URL of a server that does this with a connection after its first message */
-async function serving(serve: (socket: Socket) => void): Promise<URL> {
-  const server = createServer((socket) => socket.on('error', () => undefined).once('data', () => serve(socket)))
+async function serving(serve: (socket: Socket, first: Buffer) => void): Promise<URL> {
+  const server = createServer((socket) =>
+    socket.on('error', () => undefined).once('data', (first) => serve(socket, first as Buffer)),
+  )
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => void server.close())
   return Object.assign(new URL(serverUrl('postgres')), { port: (server.address() as AddressInfo).port })
@@ -69,6 +71,32 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     await vi.advanceTimersByTimeAsync(60_000)
     expect(await ask('SELECT pg_backend_pid()')).toEqual(session)
   })
+
+  test.each([
+    ['without', () => ''],
+    ['with', () => `?sslmode=disable&sslrootcert=${certificate().file}`],
+  ])(
+    'I11 postgres keeps a working connection when others break and no new one can be made, %s a certificate',
+    async (_, query) => {
+      const sockets: Socket[] = []
+      const url = await serving((near, first) => {
+        const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
+        near.on('close', () => far.destroy())
+        if (sockets.push(near) > 2) near.resetAndDestroy()
+        else {
+          far.write(first)
+          near.pipe(far).pipe(near)
+        }
+      })
+      const ask = await askerOf(withPostgres, `${url}${query()}`, 60_000)
+      await Promise.all([1, 2].map(() => ask('SELECT pg_sleep(0.05)')))
+      sockets[1]?.once('data', () => sockets[1]?.resetAndDestroy())
+      const both = await Promise.allSettled([1, 2].map(() => ask('SELECT pg_backend_pid()')))
+      const [working, ...others] = both.filter((one) => one.status === 'fulfilled')
+      expect(others).toEqual([])
+      expect(await ask('SELECT pg_backend_pid()')).toEqual(working?.value)
+    },
+  )
 
   test('pg leaves no half login on the server when it has no password: they would take all its connections', async () => {
     const askForScram = Buffer.from('R\0\0\0\x17\0\0\0\x0aSCRAM-SHA-256\0\0', 'latin1')
