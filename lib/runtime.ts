@@ -91,7 +91,8 @@ function nextId(): string {
 
 const systemRandom: Random = {
   id: nextId,
-  fraction: () => Math.random(),
+  // With the clock, for those copies too.
+  fraction: () => (Math.random() + (performance.now() % 1)) % 1,
 }
 
 /** All that a program takes from its surroundings besides the network: simulated twins take its place in tests. */

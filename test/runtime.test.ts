@@ -15,3 +15,11 @@ test('V1 copies of a process that a snapshot was made of draw different ids, alt
   expect(new Set(ids).size).toBe(4)
   for (const id of ids) expect(id).toMatch(/^[\w-]{20}$/)
 })
+
+test('copies of a process pause for different times, or they would refuse each other’s ballots in step', async () => {
+  vi.spyOn(Math, 'random').mockReturnValue(0.75)
+  const { random } = (await import('../lib/runtime.ts')).systemRuntime
+  const drawn = Array.from({ length: 100 }, () => random.fraction())
+  expect(new Set(drawn).size).toBeGreaterThan(1)
+  expect(drawn.filter((one) => one < 0 || one >= 1)).toEqual([])
+})

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
 import { quorumRows } from '../../lib/stores/quorum/store.ts'
-import { type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
+import { type Rows, type Seen, unanswered } from '../../lib/stores/rows/rows.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
@@ -76,4 +76,38 @@ test('V1 a copy that comes later, and finds a member that was away, undoes nothi
   // These two differ under one ballot, and only the third can tell which of them counts.
   await expect(read([1, 10, 'down'])).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
   expect(await read([1, 10, 300])).toBe('of copy 0')
+})
+
+test('members whose driver gives a body as bytes agree with each other', async () => {
+  const members = ['a', 'b', 'c'].map((name) => new MemoryRows(Date.now, name))
+  await quorumRows(members).swap('k', undefined, { version: Date.now(), body: 'paid', purgeAtMs: undefined, untilMs: EVER })
+  const binary = members.map(
+    (rows): Rows => ({
+      name: rows.name,
+      load: async (key) => {
+        const { row, now } = await rows.load(key)
+        return { now, row: row && { ...row, body: Buffer.from(row.body) as never } }
+      },
+      swap: () => expect.fail('There is nothing to write'),
+    }),
+  )
+  expect((await quorumRows(binary).load('k')).row?.body).toBe('paid')
+})
+
+test('V2 a member whose driver gives versions as texts is left out, and spoils no ballot', async () => {
+  const [faulty, ...sound] = ['a', 'b', 'c'].map((name) => new MemoryRows(Date.now, name)) as [MemoryRows, ...MemoryRows[]]
+  const asText = <A extends Seen>({ row, ...answer }: A) =>
+    ({ ...answer, row: row && { ...row, version: `${row.version}` } }) as never
+  const member: Rows = {
+    name: 'a',
+    load: (key) => faulty.load(key).then(asText),
+    swap: (...swap) => faulty.swap(...swap).then(asText),
+  }
+  const first = Date.now()
+  for (let version = first; version < first + 3; version++) {
+    const next = { version, body: 'paid', purgeAtMs: undefined, untilMs: EVER }
+    const before = version === first ? undefined : version - 1
+    expect(await quorumRows([member, ...sound]).swap('k', before, next)).toMatchObject({ applied: true })
+  }
+  for (const rows of sound) expect(rows.peek('k')?.version).toBeLessThan(Date.now() + 60_000)
 })

@@ -23,10 +23,14 @@ export const rowOf = ({ promised = 0, accepted, value }: Register, purgeAtMs: nu
 /** @throws AlonceError `STORE_SCHEMA` */
 export function registerOf(row: Row | undefined): Register {
   if (!row) return EMPTY
+  // A ballot is counted on from it.
+  if (typeof row.version !== 'number')
+    throw new AlonceError('STORE_SCHEMA', 'A member of a quorum must give versions as numbers.')
   const end = row.body.indexOf('\n')
   if (end === -1)
     throw new AlonceError('STORE_SCHEMA', 'This row was not written by a quorum. Give the quorum tables of its own.')
   const { accepted, version, purgeAtMs } = JSON.parse(row.body.slice(0, end))
-  const value = version === undefined ? undefined : { version, purgeAtMs, body: row.body.slice(end + 1) }
+  // A driver may give bytes, which would be equal to no others.
+  const value = version === undefined ? undefined : { version, purgeAtMs, body: String(row.body.slice(end + 1)) }
   return { promised: row.version, accepted, value }
 }
