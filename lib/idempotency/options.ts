@@ -268,7 +268,7 @@ function labelOf<A extends readonly unknown[]>(given: IdempotencyOptions<A>['lab
   }
   return (args) => {
     try {
-      const label: unknown = given(...(args as A))
+      const label: unknown = unrejected(given(...(args as A)))
       return typeof label === 'string' ? label.slice(0, MAX_LABEL_CHARS).toWellFormed() : undefined
     } catch {
       return undefined

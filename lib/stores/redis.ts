@@ -188,6 +188,9 @@ function connection(client: Ioredis | NodeRedis): Connection {
       sockets: () => (client.nodes?.() ?? [client]).map(({ stream }) => stream),
     }
   }
+  // Their `sendCommand` takes other arguments.
+  if (isObject && ('getSentinelNode' in client || 'masters' in client))
+    throw configInvalid('client', 'must not be that of redis for Sentinel or for a cluster. Take ioredis for these.')
   if (isObject && 'sendCommand' in client && typeof client.sendCommand === 'function')
     return {
       keyPrefix,

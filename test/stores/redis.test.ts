@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
-import { createClient, createClientPool } from 'redis'
+import { createClient, createClientPool, createCluster, createSentinel } from 'redis'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { withIdempotency } from '../../lib/index.ts'
 import { type RedisOptions, redisRows, redisStore } from '../../lib/stores/redis.ts'
@@ -265,4 +265,10 @@ test.each([
     .catch((denied) => denied)
   expect(error).toMatchObject({ code, cause: { message } })
   expect(inspect(error, { depth: 9 })).not.toContain('hunter2')
+})
+
+test('I33 the clients of redis for Sentinel and for a cluster are refused: each of their requests would pass for an outage', () => {
+  const nodes = [{ host: '127.0.0.1', port: 1 }]
+  for (const client of [createSentinel({ name: 'main', sentinelRootNodes: nodes }), createCluster({ rootNodes: [] })])
+    expect(() => redisStore({ client: client as never })).toThrow('Take ioredis')
 })
