@@ -1,9 +1,14 @@
 import type { Call } from '../call.ts'
 
+interface Socket {
+  readonly bytesRead?: number
+  destroy(): unknown
+}
+
 /** As much of Node's HTTP agents as we use. */
 interface Agent {
   readonly maxSockets?: number
-  readonly freeSockets?: { readonly [origin: string]: readonly { destroy(): unknown }[] | undefined }
+  readonly freeSockets?: { readonly [origin: string]: readonly Socket[] | undefined }
 }
 
 /** As much of the SDK's HTTP handler as we use. Its configuration is empty until the first request. */
@@ -74,12 +79,20 @@ export class Connections {
     return answer
   }
 
-  /** After a broken connection: those that were idle beside it have probably died with it, while the environment was frozen. */
-  dropIdle(): void {
-    for (const agent of this.#agents()) {
-      // A copy: each leaves the agent's list as it is destroyed.
-      for (const socket of Object.values(agent.freeSockets ?? {}).flatMap((sockets) => [...(sockets ?? [])])) socket.destroy()
+  /**
+   * Before a request. @returns what to do if it breaks: the connections that were idle beside it have probably died with it, while the
+   * environment was frozen. Not those that have been answered since: perhaps only no new one can be made.
+   */
+  watchIdle(): () => void {
+    const before = this.#idle().map((socket) => [socket, socket.bytesRead] as const)
+    return () => {
+      const idle = this.#idle()
+      for (const [socket, bytesRead] of before) if (socket.bytesRead === bytesRead && idle.includes(socket)) socket.destroy()
     }
+  }
+
+  #idle(): readonly Socket[] {
+    return this.#agents().flatMap(({ freeSockets = {} }) => Object.values(freeSockets).flatMap((sockets) => sockets ?? []))
   }
 
   #maxSockets(): number {

@@ -68,12 +68,13 @@ export class RetryingSender {
         break
       }
       const log = new RequestLog(call, this.#clock)
+      const dropIdle = connections.watchIdle()
       let output: unknown
       try {
         output = await this.#send(client, request, log)
         if (log.isForeign && this.#clock.known) throw new Error('A proxy has answered, not DynamoDB')
       } catch (error) {
-        if (log.isBroken) connections.dropIdle()
+        if (log.isBroken) dropIdle()
         const verdict = judge(error, tableName)
         if (request.writes && mayBeApplied(verdict, log)) call.resent = true
         if (verdict.kind === 'refused') return connections.count({ refused: true, item: verdict.item, by: verdict.by })

@@ -16,6 +16,7 @@ const credentials = { accessKeyId: 'local', secretAccessKey: 'local' }
 /** An idle connection whose other end is gone. */
 interface Idle {
   readonly isDead: boolean
+  bytesRead: number
   destroy(): void
 }
 
@@ -26,7 +27,7 @@ function simulatedHandler(process: SimulatedClient, answerMs: number) {
   const agent = { maxSockets: 50, freeSockets: { dynamodb: idle } }
   const seen = { busy: 0, most: 0 }
   const connect = (isDead: boolean): Idle => {
-    const socket = { isDead, destroy: () => void idle.splice(idle.indexOf(socket), 1) }
+    const socket = { isDead, bytesRead: 0, destroy: () => void idle.splice(idle.indexOf(socket), 1) }
     return socket
   }
   const exchange = async ({ isDead }: Idle, dies: 'reset' | 'silent', signal?: AbortSignal): Promise<void> => {
@@ -39,14 +40,17 @@ function simulatedHandler(process: SimulatedClient, answerMs: number) {
     /** What the environment finds after a freeze. */
     die: (count: number) => idle.push(...Array.from({ length: count }, () => connect(true))),
     dies: 'reset' as 'reset' | 'silent',
+    /** As without a name server. */
+    canConnect: true,
     httpHandlerConfigs: () => ({ httpsAgent: agent }),
     updateHttpClientConfig: () => undefined,
     async handle(_request: unknown, { abortSignal }: { readonly abortSignal?: AbortSignal }) {
       if (seen.busy >= agent.maxSockets) await new Promise<void>((resolve) => line.push(resolve))
       seen.most = Math.max(seen.most, ++seen.busy)
-      const socket = idle.pop() ?? connect(false)
+      const socket = idle.pop() ?? connect(!this.canConnect)
       try {
         await exchange(socket, this.dies, abortSignal)
+        socket.bytesRead++
         idle.push(socket)
       } finally {
         seen.busy--
@@ -120,6 +124,14 @@ describe.each(clients)('%s', (_name, clientOptions) => {
     const startedAt = world.now
     expect(await world.run(withIdempotency({ store, operation: 'charge', key: 1 }, () => 'charged'))).toBe('charged')
     expect(world.now - startedAt).toBeLessThan(ms)
+  })
+
+  test('I11 a new connection that can’t be made costs none that works', async () => {
+    const { world, handler, store } = open(10)
+    await world.run(store.read(lockKey('first')))
+    Object.assign(handler, { canConnect: false, dies: 'silent' })
+    await world.run(Promise.allSettled([1, 2].map((key) => store.read(lockKey(key)))))
+    expect(await world.run(withIdempotency({ store, operation: 'charge', key: 1 }, () => 'charged'))).toBe('charged')
   })
 })
 
