@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs'
 import { createConnection, Socket } from 'node:net'
 import type { AbstractConnector, RedisOptions } from 'ioredis'
 import type { Sql } from 'postgres'
@@ -128,8 +129,10 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
       connection: { application_name: 'alonce' },
       onnotice: () => undefined,
     })
-  const pool = new ReplacedPool(connect, timeoutMs)
-  const hasFiles = /[?&]ssl(rootcert|cert|key)=/.test(url)
+  const files = new URLSearchParams(url.slice(url.indexOf('?') + 1))
+  const certificates = (): string =>
+    ['sslrootcert', 'sslcert', 'sslkey'].map((name) => readable(() => readFileSync(files.get(name) ?? ''))).join()
+  const pool = new ReplacedPool({ connect, certificates }, timeoutMs)
   // Its own `query_timeout` cancels. A commit that waits for a synchronous replica then counts without it, and a failover forgets it.
   const unsafe = (text: string, values: never[]): Promise<readonly unknown[]> => {
     const asked = pool.current
@@ -138,7 +141,7 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
     answered.then(
       ([answer]) => isFromReplica(answer) && pool.replace(asked),
       // What the server has not said may be a certificate's fault, and only a new pool reads those again.
-      (error) => (isReadOnly(error) ? pool.replace(asked) : hasFiles && error?.severity === undefined && pool.renew(asked)),
+      (error) => (isReadOnly(error) ? pool.replace(asked) : error?.severity === undefined && pool.renew(asked)),
     )
     return answered
   }
@@ -146,18 +149,33 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
   return { client, close: () => pool.close() }
 }
 
+interface PoolMaker {
+  connect(): Sql
+  /** What the files of the URL hold now. */
+  certificates(): string
+}
+
 /** A pool of `postgres` can't give up single connections, so it is replaced as a whole: at most once in a time-out. */
 class ReplacedPool {
   current: Sql
-  readonly #connect: () => Sql
+  readonly #maker: PoolMaker
+  /** What each pool was made with. */
+  readonly #certificates = new WeakMap<Sql, string>()
   readonly #timeoutMs: number
   #tried: Sql | undefined
   #isClosed = false
 
-  constructor(connect: () => Sql, timeoutMs: number) {
-    this.current = connect()
-    this.#connect = connect
+  constructor(maker: PoolMaker, timeoutMs: number) {
+    this.#maker = maker
     this.#timeoutMs = timeoutMs
+    this.current = this.#connect()
+  }
+
+  #connect(): Sql {
+    const certificates = this.#maker.certificates()
+    const sql = this.#maker.connect()
+    this.#certificates.set(sql, certificates)
+    return sql
   }
 
   /** Leaves the old pool at once. After a request that may only have been `slow`, it comes back if it answers and the new one does not. */
@@ -171,8 +189,9 @@ class ReplacedPool {
     for (const sql of [old, next]) sql.unsafe('SELECT 1').then(() => answering.add(sql), ignore)
   }
 
-  /** Leaves the old pool only for one that answers: it may have working connections, where no new one can be made. */
+  /** If there are new certificates. Leaves the old pool only for one that answers: it may have working connections. */
   renew(old: Sql): void {
+    if (this.#certificates.get(old) === this.#maker.certificates()) return
     const next = this.#tryBeside(old, () => this.current)
     next?.unsafe('SELECT 1').then(() => {
       if (this.#tried === next && !this.#isClosed) this.current = next
@@ -183,7 +202,7 @@ class ReplacedPool {
   #tryBeside(old: Sql, choose: (tried: Sql) => Sql): Sql | undefined {
     if (this.#isClosed || this.#tried !== undefined || this.current !== old) return undefined
     // It reads the certificates of the URL, and nobody could catch an error here.
-    const next = readable(this.#connect)
+    const next = readable(() => this.#connect())
     if (!next) return undefined
     this.#tried = next
     const decide = (): void => {

@@ -98,6 +98,22 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     },
   )
 
+  test('I11 postgres trades no pool for a new one while its certificates are the same: the server may have one slot left', async () => {
+    const sockets: Socket[] = []
+    const url = await serving((near, first) => {
+      const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
+      sockets.push(near.on('close', () => far.destroy()))
+      far.write(first)
+      near.pipe(far).pipe(near)
+    })
+    const ask = await askerOf(withPostgres, `${url}?sslmode=disable&sslrootcert=${certificate().file}`, 60_000)
+    await Promise.all([1, 2].map(() => ask('SELECT pg_sleep(0.05)')))
+    sockets[1]?.once('data', () => sockets[1]?.resetAndDestroy())
+    await Promise.allSettled([1, 2].map(() => ask('SELECT 1')))
+    await ask('SELECT pg_sleep(0.1)')
+    expect(sockets).toHaveLength(2)
+  })
+
   test('pg leaves no half login on the server when it has no password: they would take all its connections', async () => {
     const askForScram = Buffer.from('R\0\0\0\x17\0\0\0\x0aSCRAM-SHA-256\0\0', 'latin1')
     const challenge = Buffer.from('R\0\0\0\x09\0\0\0\x0br', 'latin1')
