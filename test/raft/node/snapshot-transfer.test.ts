@@ -121,6 +121,14 @@ describe('a snapshot transfer', () => {
     expect(given.journal).toEqual(['aabbccdd', 'delivered'])
   })
 
+  test('R12 a gap before the first response does not keep lost parts from being sent again', async () => {
+    const given = await Given.begun(9, nodeSettings({}))
+    given.tick(32)
+    await given.deliver(0)
+    given.tick(39)
+    expect(given.positions.at(-1)).toBe(1)
+  })
+
   test('fails after enough attempts, and tells the protocol', async () => {
     const given = await Given.begun()
     given.tick(12)

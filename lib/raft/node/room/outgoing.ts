@@ -62,7 +62,8 @@ export class Outgoing {
   tick(): void {
     const { network, settings, ended } = this.#ports
     const [oldest] = this.#inFlight
-    const retryTicks = Math.max(settings.partRetryTicks, Math.ceil(1.5 * (this.#quickestTicks ?? 0)))
+    const lineTicks = Math.ceil(Math.min(1.5 * (this.#quickestTicks ?? 0), patienceTicks(settings) / 2))
+    const retryTicks = Math.max(settings.partRetryTicks, lineTicks)
     if (++this.#silentTicks >= patienceTicks(settings)) ended('failed')
     // Only the oldest, for the follower keeps the later ones. And not while a slow line may still be carrying it.
     else if (oldest && ++this.#stalledTicks % retryTicks === 0) network.send(oldest)
