@@ -50,7 +50,7 @@ async function view(record: AlonceRecord | undefined, nowMs: number): Promise<ob
 export const locks: Resource = {
   path: '/v1/locks/{name}',
   parameters: {
-    name: "As alonce ls shows it: account/7 is the library's ['account', '7'], and account/=7 is ['account', 7]. With that / or = percent-encoded it is another lock, and generated clients encode both: with those, share only locks whose key is one text, and send that text.",
+    name: "As alonce ls shows it after lock/: account/7 is the library's ['account', '7'], and account/=7 is ['account', 7]. With that / or = percent-encoded it is another lock, and generated clients encode both: with those, share only locks whose key is one text, and send that text.",
   },
   keyOf,
   states: ['free', 'held'],
