@@ -73,11 +73,12 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
   })
 
   test.each([
-    ['without', () => ''],
-    ['with', () => `?sslmode=disable&sslrootcert=${certificate().file}`],
+    ['without', (_file: string) => ''],
+    ['with', (file: string) => `?sslmode=disable&sslrootcert=${file}`],
   ])(
-    'I11 postgres keeps a working connection when others break and no new one can be made, %s a certificate',
+    'I11 postgres keeps a working connection when others break and no new one can be made, %s a renewed certificate',
     async (_, query) => {
+      const { file } = certificate()
       const sockets: Socket[] = []
       const url = await serving((near, first) => {
         const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
@@ -88,8 +89,9 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
           near.pipe(far).pipe(near)
         }
       })
-      const ask = await askerOf(withPostgres, `${url}${query()}`, 60_000)
+      const ask = await askerOf(withPostgres, `${url}${query(file)}`, 60_000)
       await Promise.all([1, 2].map(() => ask('SELECT pg_sleep(0.05)')))
+      copyFileSync(certificate().file, file)
       sockets[1]?.once('data', () => sockets[1]?.resetAndDestroy())
       const both = await Promise.allSettled([1, 2].map(() => ask('SELECT pg_backend_pid()')))
       const [working, ...others] = both.filter((one) => one.status === 'fulfilled')
