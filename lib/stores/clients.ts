@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { createConnection, Socket } from 'node:net'
+import { createConnection, isIP, Socket } from 'node:net'
 import type { AbstractConnector, RedisOptions } from 'ioredis'
 import type { Sql } from 'postgres'
 import { readable } from '../check.ts'
@@ -226,6 +226,9 @@ class ReplacedPool {
 
 const ignore = (): void => undefined
 
+/** For TLS (SNI): a router in front of many servers goes by it, and neither client of Redis sends it. An address is no name. */
+const serverName = (host = '') => (host === '' || host.startsWith('[') || isIP(host) ? {} : { servername: host })
+
 /** As the connector of `ioredis`, which has no option for look-ups. */
 function connectorOf(Base: typeof AbstractConnector): NonNullable<RedisOptions['Connector']> {
   return class extends Base {
@@ -238,7 +241,7 @@ function connectorOf(Base: typeof AbstractConnector): NonNullable<RedisOptions['
 
     async connect(): Promise<Socket> {
       const { host, port = 0, family, path, tls } = this.#options
-      const to = path ? { path } : { host, port, family, lookup }
+      const to = path ? { path } : { host, port, family, lookup, ...serverName(host) }
       this.stream = tls ? process.getBuiltinModule('node:tls').connect(Object.assign(to, tls)) : createConnection(to)
       const { stream } = this
       // After an error of TLS the socket lives on, and a second error, which `ioredis` does not hear, would end the process.
@@ -298,7 +301,7 @@ export async function withNodeRedis(url: string, timeoutMs: number): Promise<Con
   if (!found) return undefined
   const redis = found.createClient({
     url,
-    socket: { reconnectStrategy: false, connectTimeout: timeoutMs, lookup },
+    socket: { reconnectStrategy: false, connectTimeout: timeoutMs, lookup, ...serverName(new URL(url).hostname) },
   })
   if (!('destroy' in (redis as object)))
     throw configInvalid(

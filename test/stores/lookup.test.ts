@@ -94,4 +94,6 @@ test.each([
   await expect(ask()).rejects.toThrow()
   const HANDSHAKE = 22
   expect((await first.promise)[0]).toBe(HANDSHAKE)
+  // A router in front of many servers goes by this name (SNI).
+  expect((await first.promise).includes('localhost')).toBe(true)
 })
