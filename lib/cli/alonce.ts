@@ -53,4 +53,7 @@ async function ask(question: string): Promise<string> {
   return await lines.question(question)
 }
 
+// Node would open its debugger to every user of the machine, and with it the store's password.
+process.on('SIGUSR1', () => undefined)
+
 process.exitCode = await alonce(process.argv.slice(2), host)

@@ -66,6 +66,13 @@ export class Child {
     this.#guard?.stdin?.write('late\n')
   }
 
+  /** Only to the command itself: its steps would die of a signal that they do not expect. */
+  tell(signal: NodeJS.Signals): void {
+    // Not by `kill` of the process: that reports a failure as the event `error`.
+    const { pid, exitCode, signalCode } = this.#process ?? {}
+    if (pid !== undefined && exitCode === null && signalCode === null) readable(() => process.kill(pid, signal))
+  }
+
   /** Sends the signal, and SIGKILL after the grace. The second call sends SIGKILL at once. */
   stop(signal: NodeJS.Signals): void {
     if (this.#stopping !== undefined) this.#send('SIGKILL')

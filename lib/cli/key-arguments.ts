@@ -17,6 +17,7 @@ export interface KeyArguments {
 const HASH = /^once\/[^/]+\/[\w-]{43}$/
 
 export function recordKeyOf({ record, key, scope, asJson }: KeyArguments): RecordKey {
+  refusePassword(record)
   if (key !== undefined)
     return onceKey(record, { key: part(key, asJson), ...(scope !== undefined && { scope: part(scope, asJson) }) })
   return HASH.test(record) ? (record as RecordKey) : lockKeyOf(lockNameOf(record))
@@ -24,6 +25,7 @@ export function recordKeyOf({ record, key, scope, asJson }: KeyArguments): Recor
 
 /** Every command takes a lock's name with or without `lock/`. */
 export function lockNameOf(name: string): string {
+  refusePassword(name)
   if (!name.startsWith('once/')) return name.replace(/^lock\//, '')
   throw new UsageError(
     `"${name}" is not a lock. Name an operation by its name and its key, or as "alonce ls" shows it. For a lock of this name, write lock/${name}.`,
@@ -31,8 +33,16 @@ export function lockNameOf(name: string): string {
 }
 
 /** What the records' keys begin with, for `alonce ls`. */
-export const prefixOf = (name: string): string =>
-  name.startsWith('once/') ? normalized(name) : `lock/${normalized(name.replace(/^lock\//, ''))}`
+export function prefixOf(name: string): string {
+  refusePassword(name)
+  return name.startsWith('once/') ? normalized(name) : `lock/${normalized(name.replace(/^lock\//, ''))}`
+}
+
+/** Names are shown, and stored. */
+function refusePassword(name: string): void {
+  if (/:\/\/[^/]*:[^/]*@/.test(name))
+    throw new UsageError('A URL with a password stands in the place of a name. Put --store in front of it.')
+}
 
 /** 7 and "7" are different keys, so the user must say whether it is JSON. */
 function part(text: string, asJson: boolean): KeyPart {

@@ -133,6 +133,7 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   )
   // Ctrl-Z would stop the renewals, and not the command. So might a word about it, on a full pipe.
   const allowSuspending = session.host.onSignals(['SIGTSTP', 'SIGTTIN', 'SIGTTOU'], () => undefined)
+  const stopTelling = session.host.onSignals(['SIGUSR1', 'SIGUSR2'], (signal) => child.tell(signal))
   // Two thirds of a lease are left when a renewal is due: one is for its retries, one for the command to stop.
   const lastGraceMs = Math.min(options.grace, (options.lease - CLOCK_SLACK_MS) / 3)
   const child = new Child({ command, args, env, graceMs: options.grace, lastGraceMs, runtime: store.runtime })
@@ -153,6 +154,7 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   const lost = cutShortBy !== undefined || wasLost(lock)
   await lock.release()
   removeListeners()
+  stopTelling()
   return lost ? STATUS.lost : status
 }
 

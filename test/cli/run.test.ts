@@ -181,6 +181,34 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect((await stateOf(cli))?.holder).toBeUndefined()
   })
 
+  test.each(['USR1', 'USR2'] as const)('SIG%s goes to the command alone, and opens no debugger', async (signal) => {
+    const cli = await newCli()
+    const command = `trap "echo reopened" ${signal}; sleep 60 & echo up; wait $!; echo waiting; wait $!`
+    const running = cli.start('run', 'job', '--', 'sh', '-c', command)
+    await running.prints(/up/)
+    running.signal(`SIG${signal}`)
+    await running.prints(/reopened\nwaiting/)
+    expect((await cli.run('run', 'job', '--', 'true')).status).toBe(3)
+    running.signal('SIGTERM')
+    expect(await running.ended()).toMatchObject({ status: 143, err: '' })
+  })
+
+  test('a URL with a password in the place of a name is refused, and neither shown nor stored', async () => {
+    const cli = await newCli()
+    const url = 'postgres://shop:hunter2@db/shop'
+    for (const args of [
+      ['get', url],
+      ['get', url, 'pay-1'],
+      ['ls', url],
+      ['run', url, '--', 'true'],
+    ]) {
+      const { status, out, err } = await cli.run(...args)
+      expect({ status, err }, args[0]).toEqual({ status: 2, err: expect.stringContaining('--store') })
+      expect(out + err).not.toContain('hunter2')
+    }
+    expect((await cli.run('run', 'https://example.com:8443/@ann', '--', 'true')).status).toBe(0)
+  })
+
   // Needs /proc.
   test.skipIf(process.platform !== 'linux')('its guard gets no TMOUT, after which bash would stop a healthy job', async () => {
     const cli = await newCli()
