@@ -22,6 +22,18 @@ export const quorumMutants: readonly Mutant[] = [
     replace: '(a.accepted > 0 ? a : b)',
   },
   {
+    name: 'counts votes for a ballot, whatever their values',
+    file: paxos,
+    find: ' && a.value?.version === b.value?.version && a.value?.body === b.value?.body',
+    replace: '',
+  },
+  {
+    name: 'takes any of two values that may have been chosen',
+    file: paxos,
+    find: 'others.every((other) => isSame(other, first)) ? first : undefined',
+    replace: 'first',
+  },
+  {
     name: 'accepts under a smaller ballot than was promised',
     file: paxos,
     find: 'if (this.promised > ballot) return this.read()',

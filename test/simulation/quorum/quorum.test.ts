@@ -28,7 +28,13 @@ describe('simulated quorums', () => {
     // Worlds in which nothing happens would pass too.
     expect(totals['swaps: true']).toBeGreaterThan(5 * SEEDS)
     expect(totals['swaps: false']).toBeGreaterThan(SEEDS)
-    for (const rare of ['swaps: unknown', 'swaps without an answer', 'crashes', 'databases that lost their data'])
+    for (const rare of [
+      'swaps: unknown',
+      'swaps without an answer',
+      'crashes',
+      'clients that were copied',
+      'databases that lost their data',
+    ])
       expect(totals[rare], rare).toBeGreaterThan(SEEDS / 100)
   })
 })
@@ -87,6 +93,7 @@ describe('V5 leases on databases whose clocks are ten seconds apart', () => {
 /** Found within a few hundred seeds. */
 const FOUND_SOON: readonly string[] = [
   'takes half of the members for a majority',
+  'counts votes for a ballot, whatever their values',
   'accepts under a smaller ballot than was promised',
   'takes what members once said for an answer',
   'forgets a value only when its row is deleted',

@@ -4,6 +4,7 @@ import { type Row, type Rows, type Swapped, unanswered } from '../../../lib/stor
 import { EVER, MemoryRows } from '../../support/memory-rows.ts'
 import { SeededRandom } from '../random.ts'
 import { Scheduler } from '../scheduler.ts'
+import { Copies, type Ports } from './copies.ts'
 import { type Operation, problemIn } from './history.ts'
 import { type Mishaps, SimulatedProcess } from './process.ts'
 
@@ -21,6 +22,8 @@ const LOSS = 0.015
 const REPETITION = 0.03
 const RESENDING = 0.02
 const KEY = 'k'
+/** So many of all clients are copied, between two of their operations. */
+const COPIED = 0.15
 
 export interface QuorumReport {
   readonly seed: number
@@ -37,6 +40,9 @@ export async function runQuorum(seed: number, trace?: (line: string) => void): P
   const { history, counts, events } = world
   return { seed, events, history, counts, problem: problemIn(history, SURE_MS) }
 }
+
+/** What a client knows of the key; `undefined`: it must look. */
+type Known = { readonly row: Row | undefined } | undefined
 
 interface Database {
   readonly name: string
@@ -68,7 +74,7 @@ class QuorumWorld {
     // Of the two clocks of a process only one errs.
     const often = this.#faults.pick([0.0005, 0.003])
     const isFreezing = this.#faults.happens(0.7)
-    this.#mishaps = { freezes: isFreezing ? often : 0, clockJumps: isFreezing ? 0 : often, crashes: 0.0002 }
+    this.#mishaps = { freezes: isFreezing ? often : 0, clockJumps: isFreezing ? 0 : 5 * often, crashes: 0.0002 }
     this.#databases = Array.from({ length: this.#faults.happens(0.1) ? 5 : 3 }, (_, i) => {
       const offsetMs = this.#faults.between(-MAX_OFFSET_MS, MAX_OFFSET_MS)
       const rows = new MemoryRows(() => Math.floor(this.#scheduler.now + offsetMs), `db${i}`)
@@ -108,20 +114,28 @@ class QuorumWorld {
       onCrash,
     })
     const members = this.#databases.map((database) => this.#wired(database, process))
-    const rows = new QuorumRows(members, { runtime: process.runtime, requestTimeoutMs: REQUEST_TIMEOUT_MS, ages: AGES })
-    void this.#work(rows, process).then(over)
+    const ports = { members, runtime: process.runtime }
+    void (this.#clients.happens(COPIED) ? this.#workAsCopies(ports, process) : this.#work(open(ports), process)).then(over)
   }
 
-  async #work(rows: Rows, process: SimulatedProcess): Promise<void> {
+  async #workAsCopies(ports: Ports, process: SimulatedProcess): Promise<void> {
+    const copies = new Copies(this.#clients.pick([2, 3]), ports, open)
+    const known = await this.#work(copies.together, process, { operations: this.#clients.pick([1, 2, 3]) })
+    copies.part()
+    this.#count('clients that were copied')
+    await Promise.all(copies.all.map((rows) => this.#work(rows, process, { operations: 3, known })))
+  }
+
+  async #work(rows: Rows, process: SimulatedProcess, plan?: { operations: number; known?: Known }): Promise<Known> {
     const random = this.#clients
-    /** What it knows of the key; `undefined`: it must look. */
-    let known: { readonly row: Row | undefined } | undefined
-    for (let i = 0; i < OPERATIONS; i++) {
+    let known = plan?.known
+    for (let i = 0; i < (plan?.operations ?? OPERATIONS); i++) {
       const reads = random.happens(known ? 0.15 : 0.5)
       known = reads ? await this.#read(rows) : await this.#write(rows, known?.row)
       const pause = random.fraction()
       await process.pause(pause < 0.6 ? pause * 5 : pause < 0.85 ? pause * 300 : pause * 4000)
     }
+    return known
   }
 
   async #read(rows: Rows) {
@@ -222,6 +236,9 @@ class QuorumWorld {
     this.counts[what] = (this.counts[what] ?? 0) + 1
   }
 }
+
+const open = ({ members, runtime }: Ports): Rows =>
+  new QuorumRows(members, { runtime, requestTimeoutMs: REQUEST_TIMEOUT_MS, ages: AGES })
 
 /** A client library that lost its connection, and sends again: it can't tell whether its first sending was applied. */
 async function twice(send: () => Promise<Swapped>): Promise<Swapped> {
