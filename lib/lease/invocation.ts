@@ -1,4 +1,5 @@
 import { hasMethod } from '../check.ts'
+import { AlonceError } from '../errors.ts'
 import type { ClockReading } from '../records/time.ts'
 import { longest } from '../stores/server-clock.ts'
 
@@ -17,7 +18,10 @@ const isContext = (value: unknown): value is LambdaContext => hasMethod(value, '
 /** Infinity where there is no context, or one that says nothing sensible. */
 function remainingMs(context: LambdaContext | undefined): number {
   const ms = context?.getRemainingTimeInMillis()
-  return typeof ms === 'number' && Number.isFinite(ms) && ms > 0 ? ms : Number.POSITIVE_INFINITY
+  if (typeof ms !== 'number' || !Number.isFinite(ms) || ms === 0) return Number.POSITIVE_INFINITY
+  if (ms > 0) return ms
+  // The rest of a handler that has timed out goes on in a later invocation, whose end would freeze it at any step.
+  throw new AlonceError('LEASE_EXPIRED', `The invocation ended ${-ms} ms ago, so nothing was run. Pass the current context.`)
 }
 
 /** Lambda kills up to 0.7 s after the deadline: until then the code may still be at work. */
@@ -41,6 +45,7 @@ export class TimeLimit {
     this.#stopMs = stopMs
   }
 
+  /** @throws AlonceError `LEASE_EXPIRED` if it is over */
   static ofInvocation(context: LambdaContext | undefined, at: ClockReading): TimeLimit {
     const ms = remainingMs(context)
     return new TimeLimit(at, ms, ms - Math.min(ANSWER_MS, ms / 10))

@@ -78,7 +78,7 @@ describe('the lease to ask for', () => {
   })
 
   test('I35 is the whole one with no context, or nothing sensible in it', () => {
-    for (const lambda of [undefined, ...[0, -1, Number.NaN, Number.POSITIVE_INFINITY, '5'].map(context)]) {
+    for (const lambda of [undefined, ...[0, Number.NaN, Number.POSITIVE_INFINITY, '5'].map(context)]) {
       const { now, limit } = setUp(lambda)
       expect(limit.isSet).toBe(false)
       expect(limit.leaseMs(60_000, 1, now())).toBe(60_000)

@@ -169,6 +169,25 @@ describe.each(backends)('records of a batch on $name', (backend) => {
     expect(await s.world.run(done)).toEqual({ batchItemFailures: [] })
   })
 
+  test('I45 nothing begins with the context of an invocation that is over: the next freeze would cut it off', async () => {
+    const s = await open(backend)
+    const run = vi.fn((_event: unknown, _context: unknown) => undefined)
+    const context = { getRemainingTimeInMillis: () => -1500 }
+    const { store } = s.actor()
+    const lenient = { store, key: () => 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+    for (const call of [
+      () => s.consumer(run)({ Records: [message('o1')] }, context as never),
+      () => makeIdempotent(run, { ...lenient, operation: 'ship' })({}, context),
+      () => makeLocked(run, { ...lenient, onHeld: 'skip' })({}, context),
+      () => tryAcquireLock({ store, key: 1, context }),
+    ])
+      await expect(s.world.run<unknown>(call())).rejects.toMatchObject({
+        code: 'LEASE_EXPIRED',
+        message: expect.stringContaining('1500 ms ago'),
+      })
+    expect(run).not.toHaveBeenCalled()
+  })
+
   test('I2 a message that fails after its lease leaves the newer attempt’s outcome alone', async () => {
     const s = await open(backend)
     const other = s.actor()

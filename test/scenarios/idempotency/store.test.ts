@@ -145,7 +145,7 @@ describe.each(backends)('a store in trouble: $name', (backend) => {
     expect(runs).toBe(0)
   })
 
-  test.each([0, -5, Number.NaN, undefined])('I35 remaining time %s: a bounded default lease', async (remaining) => {
+  test.each([0, Number.NaN, undefined])('I35 remaining time %s: a bounded default lease', async (remaining) => {
     const s = await stage(backend)
     const a = s.actor()
     const job = work()
