@@ -1,6 +1,6 @@
 import { type ClockReading, type Interval, UNKNOWN_TIME } from '../../records/time.ts'
 import { backOffMs, type Runtime, sleep } from '../../runtime.ts'
-import { MAX_LATE_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from '../rows/rows.ts'
+import { type Row, type Rows, type Seen, type Swapped, unanswered } from '../rows/rows.ts'
 import { longest, readClock, type ServerClock } from '../server-clock.ts'
 import { type Heard, hear, isFault, isRefusal, passing } from './hear.ts'
 import { EMPTY, type Register, registerOf, rowOf } from './register.ts'
@@ -52,13 +52,15 @@ class Acceptor {
   readonly #rows: Rows
   readonly #key: string
   readonly #keptMs: number
+  readonly #ballotMs: number
   /** Others may have changed it since: then it refuses our next request, and says what there is now. */
   #last: Answer = { from: this, register: EMPTY, yes: false, now: UNKNOWN_TIME }
 
-  constructor(rows: Rows, key: string, { keepMs, graceMs }: Ages) {
+  constructor(rows: Rows, key: string, { keepMs, graceMs, ballotMs }: Ages) {
     this.#rows = rows
     this.#key = key
     this.#keptMs = keepMs + graceMs
+    this.#ballotMs = ballotMs
   }
 
   get promised(): number {
@@ -96,7 +98,7 @@ class Acceptor {
   async #swap(ballot: number, next: Register): Promise<Answer> {
     const purgeAtMs = Number.isFinite(this.#keptMs) ? ballot + this.#keptMs : undefined
     const { promised } = this.#last.register
-    const written = { ...rowOf(next, purgeAtMs), untilMs: ballot + MAX_LATE_MS }
+    const written = { ...rowOf(next, purgeAtMs), untilMs: ballot + this.#ballotMs }
     const { applied, row, now } = await this.#rows.swap(this.#key, promised, written)
     this.#last = { from: this, register: applied === true ? next : registerOf(row), yes: applied, now }
     return this.#last

@@ -82,10 +82,10 @@ export const quorumMutants: readonly Mutant[] = [
     replace: '',
   },
   {
-    name: 'uses a promise of any age',
+    name: 'lets a database accept under a ballot of any age',
     file: paxos,
-    find: 'this.#promised > nowMs - ages.ballotMs / 2',
-    replace: 'this.#promised > 0',
+    find: 'untilMs: ballot + this.#ballotMs',
+    replace: 'untilMs: Number.MAX_SAFE_INTEGER',
   },
   {
     name: 'trusts its own clocks for any time',
