@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { createConnection, isIP, Socket } from 'node:net'
 import type { AbstractConnector, RedisOptions } from 'ioredis'
+import type { Client as PgClient } from 'pg'
 import type { Sql } from 'postgres'
 import { readable } from '../check.ts'
 import { configInvalid } from '../errors.ts'
@@ -65,28 +66,55 @@ function pgSocket(): Socket {
   })
 }
 
+/**
+ * After a restart, the logins of a whole fleet share the server. If each were given up after a time-out and begun anew, none would ever end.
+ * So after a failure, one login at a time gets this long, as each does in gRPC. The others still find a new primary quickly.
+ */
+const SLOW_LOGIN_MS = 20_000
+
+function pgLogins(Client: typeof PgClient, timeoutMs: number) {
+  let hasFailed = false
+  let slow: PgClient | undefined
+  const cut = (client: PgClient | undefined) => client?.connection?.stream.destroy() // `pg-native` has none
+  /** `options`: the pool's own. It reads the time-out between this and `connect`. */
+  function PoolClient(options: { connectionTimeoutMillis: number }): object {
+    const loginMs = hasFailed && !slow ? Math.max(timeoutMs, SLOW_LOGIN_MS) : timeoutMs
+    options.connectionTimeoutMillis = loginMs
+    try {
+      const client = new Client(options)
+      if (loginMs > timeoutMs) slow = client
+      const login = client.connect.bind(client)
+      const connect = (done: (error: unknown) => void): void => {
+        options.connectionTimeoutMillis = timeoutMs
+        login((error: unknown) => {
+          hasFailed = Boolean(error)
+          if (slow === client) slow = undefined
+          // The pool forgets a login that has failed on our side, as without a password, and the server would wait a minute for it.
+          if (error) cut(client)
+          done(error)
+        })
+      }
+      return Object.assign(client, { connect })
+    } catch (error) {
+      options.connectionTimeoutMillis = timeoutMs
+      // Each new client reads the certificates of the URL. The pool makes it where nobody could catch an error.
+      return Object.assign(new Client(), { connect: (done: (error: unknown) => void) => process.nextTick(done, error) })
+    }
+  }
+  function end(pool: { end(): Promise<void> }): Promise<void> {
+    cut(slow)
+    return pool.end()
+  }
+  return { Client: PoolClient, end }
+}
+
 export async function withPg(connectionString: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('pg').catch(ifMissing('pg'))
   if (!found) return undefined
   const { Client, Pool } = found.default
-  // Each new client reads the certificates of the URL. The pool makes it where nobody could catch an error.
-  function FailingLater(config: object): object {
-    try {
-      const client = new Client(config)
-      const login = client.connect.bind(client)
-      // The pool forgets a login that has failed on our side, as without a password, and the server would wait a minute for it.
-      const connect = (done: (error: unknown) => void): void =>
-        login((error: unknown) => {
-          if (error) client.connection?.stream.destroy() // `pg-native` has none
-          done(error)
-        })
-      return Object.assign(client, { connect })
-    } catch (error) {
-      return Object.assign(new Client(), { connect: (done: (error: unknown) => void) => process.nextTick(done, error) })
-    }
-  }
+  const logins = pgLogins(Client, timeoutMs)
   const pool = new Pool({
-    Client: FailingLater as never,
+    Client: logins.Client as never,
     connectionString,
     stream: pgSocket,
     max: MAX_CONNECTIONS,
@@ -107,7 +135,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
     for (let idle = pool.idleCount; idle > SPARED_CONNECTIONS; idle--) pool.query('SELECT 1').catch(() => undefined)
   })
   let ended: Promise<void> | undefined
-  return { client: pool, close: () => (ended ??= pool.end()) }
+  return { client: pool, close: () => (ended ??= logins.end(pool)) }
 }
 
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {

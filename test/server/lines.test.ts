@@ -13,7 +13,9 @@ import type { ServerSettings } from '../../lib/server/options.ts'
 import { headersOf, TO_HEADER } from '../../lib/server/peers/hello.ts'
 import { Outgoing } from '../../lib/server/peers/outgoing.ts'
 import { Transport } from '../../lib/server/peers/transport.ts'
-import { hostAndPort } from '../../lib/stores/raft/endpoint.ts'
+import { endpointAt, hostAndPort } from '../../lib/stores/raft/endpoint.ts'
+import { jsonBody, NO_BODY } from '../../lib/stores/raft/protocol.ts'
+import { SocketLink } from '../../lib/stores/raft/socket-link.ts'
 import { groupOf } from '../raft/group/records.ts'
 import { pay } from './cluster.ts'
 import { embedded, patientStore, SECRET } from './running.ts'
@@ -144,4 +146,65 @@ test('large entries are not sent again while they may still be on their way', ()
   expect(written([first, first, first, second]).length).toBe(
     written([first]).length + written([second]).length - written([]).length,
   )
+})
+
+/** A server whose connections get no further until they are let in, as when a whole fleet shakes hands with it. */
+async function crowded() {
+  const { address } = await embedded()
+  const sockets: Socket[] = []
+  const proxy = createServer((near) => sockets.push(near.on('error', () => undefined).on('readable', () => undefined)))
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => void proxy.close())
+  const link = new SocketLink(endpointAt(`127.0.0.1:${(proxy.address() as AddressInfo).port}`, {}), () => undefined)
+  onTestFinished(() => link.reset(new Error('The test is over')))
+  const letIn = (at: number): void => {
+    const near = sockets[at]?.removeAllListeners('readable') as Socket
+    pipeline(near, connect(hostAndPort('to', address)), near, () => undefined)
+  }
+  /** Resolves when its connection has reached the server. */
+  async function ask() {
+    const { promise: answer, resolve } = Promise.withResolvers<{ outcome: string }>()
+    const giveUp = link.send('read', NO_BODY, resolve)
+    const [near] = await once(proxy, 'connection')
+    await once(near, 'readable')
+    return { answer, giveUp, near: near as Socket }
+  }
+  return { link, letIn, ask }
+}
+
+test.each(['its caller', 'the silence'])(
+  'I11 a handshake that was given up for %s goes on, and serves later calls',
+  async (why) => {
+    const { link, letIn, ask } = await crowded()
+    const first = await ask()
+    if (why === 'its caller') expect(first.giveUp()).toBe(false)
+    else link.giveUp(new Error('The server is silent'))
+    const second = await ask()
+    letIn(0)
+    expect(await second.answer).toMatchObject({ outcome: 'done' })
+    await once(second.near.removeAllListeners('readable').resume(), 'close')
+  },
+)
+
+test('a request that has gone out on an earlier handshake counts as sent', async () => {
+  const { link, letIn, ask } = await crowded()
+  ;(await ask()).giveUp()
+  const second = await ask()
+  const giveUp = link.send('wait', jsonBody({ key: lockKey('a'), ms: 60_000 }), () => undefined)
+  letIn(0)
+  await second.answer
+  expect(giveUp()).toBe(true)
+})
+
+test('one handshake goes on at most, and none after a reset', async () => {
+  const { link, ask } = await crowded()
+  const closed = ({ near }: { near: Socket }) => once(near.removeAllListeners('readable').resume(), 'close')
+  const first = await ask()
+  first.giveUp()
+  const second = await ask()
+  second.giveUp()
+  await closed(second)
+  link.reset(new Error('The store was closed'))
+  await closed(first)
+  expect(link.hello).toBeUndefined()
 })

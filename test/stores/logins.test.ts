@@ -116,6 +116,37 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     expect(sockets).toHaveLength(2)
   })
 
+  test('I11 pg gets in though each login takes longer than a request may, as when a whole fleet comes back', async () => {
+    // The first login is served only when its request has timed out, and so on: none that is given up can succeed.
+    const held: (() => void)[] = []
+    const url = await serving((near, first) => {
+      held.push(() => {
+        const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
+        far.write(first)
+        near
+          .on('close', () => far.destroy())
+          .pipe(far)
+          .pipe(near)
+      })
+    })
+    const ask = await askerOf(withPg, url.href, 300)
+    await expect(ask('SELECT 1')).rejects.toThrow(/time/)
+    const patient = ask('SELECT 1').catch(() => undefined)
+    await expect(ask('SELECT 1')).rejects.toThrow(/time/)
+    for (const serve of held) serve()
+    await patient
+    expect(await ask('SELECT 1 AS one')).toEqual({ one: 1 })
+  })
+
+  test('pg is closed at once while a slow login goes on', async () => {
+    const url = await serving(() => undefined)
+    const { client, close } = (await withPg(url.href, 50)) ?? notInstalled('PostgreSQL', 'pg')
+    await expect(askOf(client)('SELECT 1', [])).rejects.toThrow(/time/)
+    const patient = askOf(client)('SELECT 1', []).catch((error) => error)
+    await close()
+    expect(String(await patient)).not.toMatch(/time/)
+  })
+
   test('pg leaves no half login on the server when it has no password: they would take all its connections', async () => {
     const askForScram = Buffer.from('R\0\0\0\x17\0\0\0\x0aSCRAM-SHA-256\0\0', 'latin1')
     const challenge = Buffer.from('R\0\0\0\x09\0\0\0\x0br', 'latin1')

@@ -78,7 +78,10 @@ export class RaftClient implements Store {
     const giveUp = this.#server.link.send('wait', jsonBody({ key, ...waiter }), ({ outcome }) => {
       if (outcome === 'done') told.abort()
     })
-    await sleep(this.runtime.timer, waiter.ms, signal ? AbortSignal.any([signal, told.signal]) : told.signal)
+    const stop = (): void => told.abort()
+    signal?.addEventListener('abort', stop)
+    if (!signal?.aborted) await sleep(this.runtime.timer, waiter.ms, told.signal)
+    signal?.removeEventListener('abort', stop)
     giveUp()
   }
 

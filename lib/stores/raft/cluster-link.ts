@@ -54,7 +54,7 @@ export class ClusterLink implements Link {
   }
 
   reset(cause: Error): void {
-    this.#leader.reset(cause)
+    this.#leader.giveUp(cause)
     this.#search()
   }
 
@@ -83,7 +83,7 @@ export class ClusterLink implements Link {
   }
 
   #probe(link: SocketLink): void {
-    const cancel = this.#timer.after(PROBE_MS, () => link.reset(new Error('The member is silent')), 'background')
+    const cancel = this.#timer.after(PROBE_MS, () => link.giveUp(new Error('The member is silent')), 'background')
     this.#probed.add(link)
     link.send('read', NO_BODY, (answer) => {
       const { outcome } = this.#cluster.weigh(link.name, answer)

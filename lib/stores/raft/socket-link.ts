@@ -1,6 +1,7 @@
 import type { ClientRequest } from 'node:http'
 import type { Socket } from 'node:net'
 import { readable } from '../../check.ts'
+import { systemRuntime } from '../../runtime.ts'
 import { addressList, type Endpoint, get, refusalOf } from './endpoint.ts'
 import { type Frame, FrameReader, FrameWriter, MAX_ANSWER_BYTES } from './frames.ts'
 import {
@@ -24,6 +25,8 @@ interface Connection {
 }
 
 const KEEP_ALIVE_MS = 30_000
+/** As long as the server waits for one. */
+const SLOW_HANDSHAKE_MS = 10_000
 const IDS = 2 ** 30
 
 /** One connection, made when it is needed. It does not keep the process alive: whoever waits for an answer has a timer that does. */
@@ -34,6 +37,11 @@ export class SocketLink implements Link {
   readonly #endpoint: Endpoint
   readonly #pending = new Map<number, Frame & { readonly done: Done }>()
   #connection: Connection | undefined
+  /**
+   * A handshake that was given up, and goes on. After a restart, those of a whole fleet share the server: if each were begun anew after a
+   * time-out, none would ever end.
+   */
+  #slow: Connection | undefined
   #lastId = 0
   readonly #meet: (hello: ServerHello) => Error | undefined
   /** Of the open connection. */
@@ -60,17 +68,27 @@ export class SocketLink implements Link {
     this.#lastId = id
     this.#pending.set(id, request)
     this.#connection ??= this.#connect()
-    const connection = this.#connection
-    connection.open?.writer.write(request)
+    this.#connection.open?.writer.write(request)
     return () => {
-      this.#pending.delete(id)
-      if (!connection.open && this.#pending.size === 0) this.#fail(connection, new Error('Nobody waits for the connection'))
-      return connection.open !== undefined
+      const wasSent = !this.#pending.delete(id) || this.#connection?.open !== undefined
+      if (!wasSent && this.#pending.size === 0) this.giveUp(new Error('Nobody waits for the connection'))
+      return wasSent
     }
   }
 
+  /** As `reset`, for a server that may only be slow. */
+  giveUp(cause: Error): void {
+    const connection = this.#connection
+    if (!connection) return
+    if (!this.#slow && !connection.open && connection.upgrade.socket?.connecting === false) {
+      this.#slow = connection
+      systemRuntime.timer.after(SLOW_HANDSHAKE_MS, () => connection === this.#slow && this.#fail(connection, cause), 'background')
+      this.#disconnect(cause)
+    } else this.#fail(connection, cause)
+  }
+
   reset(cause: Error): void {
-    if (this.#connection) this.#fail(this.#connection, cause)
+    for (const connection of [this.#slow, this.#connection]) if (connection) this.#fail(connection, cause)
   }
 
   #connect(): Connection {
@@ -79,6 +97,11 @@ export class SocketLink implements Link {
     upgrade.on('error', (error) => this.#fail(connection, error))
     upgrade.on('response', (response) => this.#fail(connection, refusalOf(this.#endpoint, response)))
     upgrade.on('upgrade', (response, socket, head) => {
+      // The first that is through serves.
+      const other = connection === this.#slow ? this.#connection : this.#slow
+      this.#connection = connection
+      this.#slow = undefined
+      other?.upgrade.destroy()
       if (this.#greet(helloIn(response))) this.#open(connection, socket, head)
       else socket.destroy()
     })
@@ -122,12 +145,17 @@ export class SocketLink implements Link {
   }
 
   #fail(connection: Connection, cause: Error): void {
-    if (connection !== this.#connection) return
+    ;(connection.open?.socket ?? connection.upgrade).destroy()
+    if (connection === this.#slow) this.#slow = undefined
+    if (connection === this.#connection) this.#disconnect(cause)
+  }
+
+  #disconnect(cause: Error): void {
+    const wasSent = this.#connection?.open !== undefined
     this.#connection = undefined
     this.hello = undefined
-    ;(connection.open?.socket ?? connection.upgrade).destroy()
     const requests = [...this.#pending.values()]
     this.#pending.clear()
-    for (const { done } of requests) done({ outcome: 'unanswered', cause, wasSent: connection.open !== undefined })
+    for (const { done } of requests) done({ outcome: 'unanswered', cause, wasSent })
   }
 }
