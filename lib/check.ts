@@ -99,8 +99,11 @@ const hasRunBut = (why: string): AlonceError =>
   new AlonceError('CONFIG_INVALID', `The function has run, and ${why}`, { option: 'fn', maybeApplied: true })
 
 export function refuseGenerator(value: unknown): void {
-  if (isGeneratorObject(value) || readable(() => isLazy(Object(value)))) throw hasRunBut(RUNS_LATE)
+  if (isGeneratorObject(value) || readable(() => isLazy(Object(value)) || hasLazy(value))) throw hasRunBut(RUNS_LATE)
 }
+
+const hasLazy = (value: unknown): boolean =>
+  Array.isArray(value) && value.some((one) => Object(one) === one && (isGeneratorObject(one) || isLazy(one) || hasLazy(one)))
 
 /**
  * Compilers make a plain object of an async generator. An `Observable` that is under way counts too: it tells only a subscriber of its

@@ -1,4 +1,5 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
+import { anyOf } from '../lease/ended.ts'
 import { startTiming, type Timing } from '../lease/timing.ts'
 import type { LockAcquire, Obstacle, Replies, SendOptions } from '../records/command.ts'
 import { isEmpty, obstacle } from '../records/lock-rules.ts'
@@ -50,6 +51,8 @@ class Contender {
   readonly #waitUntilMs: number
   readonly #reader: RecordReader
   readonly #stopped = new AbortController()
+  /** That, or the caller's signal. */
+  #either: AbortSignal | undefined
   readonly #over = Promise.withResolvers<void>()
   #isStopped = false // to ask the signal would make one, which only a waiter needs
   #owner: string
@@ -95,6 +98,7 @@ class Contender {
       // Out of the queue, whatever happened: a lock that is handed to nobody is lost for seconds.
       if (this.#place?.taken) await this.#takeBack()
       this.#place?.leave()
+      if (this.#either) this.#stopped.abort() // it lets go of the caller's signal
       untrack(store, this)
       this.#over.resolve()
     }
@@ -170,7 +174,8 @@ class Contender {
 
   #signal(): AbortSignal {
     const { signal } = this.#request
-    return signal ? AbortSignal.any([this.#stopped.signal, signal]) : this.#stopped.signal
+    if (signal) this.#either ??= anyOf([this.#stopped.signal, signal])
+    return this.#either ?? this.#stopped.signal
   }
 
   #now(): ClockReading {

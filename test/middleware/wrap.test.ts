@@ -1,6 +1,8 @@
+import { getEventListeners } from 'node:events'
 import { createServer, IncomingMessage, ServerResponse } from 'node:http'
 import { type AddressInfo, Socket } from 'node:net'
 import {
+  acquireLock,
   currentLock,
   currentOperation,
   type LambdaContext,
@@ -10,7 +12,7 @@ import {
   withIdempotency,
   withLock,
 } from 'alonce'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { memoryStore } from '../../lib/stores/memory.ts'
 
 const context: LambdaContext = { getRemainingTimeInMillis: () => 30_000 }
@@ -250,7 +252,18 @@ test('a method of NestJS that gets the call of gRPC last, and returns its answer
 
 test('L36 an Observable is refused: it would run after the release', async () => {
   const observable = { pipe: () => undefined, subscribe: () => undefined, connect: () => undefined }
-  await expect(withLock({ store: memoryStore(), key: 'k' }, () => observable)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  for (const value of [observable, [observable], [1, [observable]]])
+    await expect(withLock({ store: memoryStore(), key: 'k' }, () => value)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+})
+
+test('a waiter leaves nothing on a signal that lives as long as the process', async () => {
+  const [store, { signal }] = [memoryStore(), new AbortController()]
+  // On Node 22, the signal would keep an entry for each of these.
+  using any = vi.spyOn(AbortSignal, 'any')
+  await using _held = await acquireLock({ store, key: 'k' })
+  await expect(withLock({ store, key: 'k', waitMs: 5, signal }, () => undefined)).rejects.toMatchObject({ code: 'LOCK_HELD' })
+  expect(getEventListeners(signal, 'abort')).toEqual([])
+  expect(any).not.toHaveBeenCalled()
 })
 
 test('several locks are handed over in the order of their keys', async () => {
