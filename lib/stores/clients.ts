@@ -177,6 +177,9 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
   return { client, close: () => pool.close() }
 }
 
+/** Between two looks at the certificates. In an outage every request fails, and reading blocks the process. */
+const READ_PAUSE_MS = 1000
+
 interface PoolMaker {
   connect(): Sql
   /** What the files of the URL hold now. */
@@ -191,6 +194,7 @@ class ReplacedPool {
   readonly #certificates = new WeakMap<Sql, string>()
   readonly #timeoutMs: number
   #tried: Sql | undefined
+  #readAtMs = 0
   #isClosed = false
 
   constructor(maker: PoolMaker, timeoutMs: number) {
@@ -219,6 +223,9 @@ class ReplacedPool {
 
   /** If there are new certificates. Leaves the old pool only for one that answers: it may have working connections. */
   renew(old: Sql): void {
+    const nowMs = systemRuntime.clock.monotonic()
+    if (nowMs < this.#readAtMs) return
+    this.#readAtMs = nowMs + READ_PAUSE_MS
     if (this.#certificates.get(old) === this.#maker.certificates()) return
     const next = this.#tryBeside(old, () => this.current)
     next?.unsafe('SELECT 1').then(() => {

@@ -1,12 +1,14 @@
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import files, { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Duplex } from 'node:stream'
 import { getCACertificates, setDefaultCACertificates, TLSSocket } from 'node:tls'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { systemClock } from '../../lib/runtime.ts'
 import { notInstalled, withIoredis, withNodeRedis, withPg, withPostgres } from '../../lib/stores/clients.ts'
 import { askOf } from '../../lib/stores/postgres/client.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
@@ -116,26 +118,43 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     expect(sockets).toHaveLength(2)
   })
 
-  test('I11 pg gets in though each login takes longer than a request may, as when a whole fleet comes back', async () => {
-    // The first login is served only when its request has timed out, and so on: none that is given up can succeed.
-    const held: (() => void)[] = []
-    const url = await serving((near, first) => {
-      held.push(() => {
-        const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
-        far.write(first)
-        near
-          .on('close', () => far.destroy())
-          .pipe(far)
-          .pipe(near)
-      })
+  test('postgres does not read its certificates for each request that fails', async () => {
+    const { file } = certificate()
+    const url = await serving((socket) => socket.resetAndDestroy())
+    const ask = await askerOf(withPostgres, `${url}?sslmode=disable&sslrootcert=${file}`, 60_000)
+    using _frozen = vi.spyOn(systemClock, 'monotonic').mockReturnValue(0)
+    const read = vi.spyOn(files, 'readFileSync')
+    syncBuiltinESMExports()
+    onTestFinished(() => {
+      read.mockRestore()
+      syncBuiltinESMExports()
     })
-    const ask = await askerOf(withPg, url.href, 300)
-    await expect(ask('SELECT 1')).rejects.toThrow(/time/)
-    const patient = ask('SELECT 1').catch(() => undefined)
-    await expect(ask('SELECT 1')).rejects.toThrow(/time/)
-    for (const serve of held) serve()
-    await patient
-    expect(await ask('SELECT 1 AS one')).toEqual({ one: 1 })
+    await Promise.allSettled([1, 2, 3].map(() => ask('SELECT 1')))
+    expect(read.mock.calls.filter(([path]) => path === file)).toHaveLength(1)
+  })
+
+  test('I11 pg gets in though each login takes longer than a request may, as when a whole fleet comes back', async () => {
+    const letIn = Promise.withResolvers<void>()
+    function serve(near: Socket, first: Buffer): void {
+      const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
+      near.on('close', () => far.destroy())
+      far.write(first)
+      near.pipe(far).pipe(near)
+    }
+    const url = await serving((...login) => void letIn.promise.then(() => serve(...login)))
+    const ask = await askerOf(withPg, url.href, 15_000)
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const afterTimeout = (count: number) => {
+      const answers = Array.from({ length: count }, () => ask('SELECT 1 AS one').catch(String))
+      vi.advanceTimersByTime(15_000)
+      return answers
+    }
+    expect(await afterTimeout(1)[0]).toContain('timeout')
+    const [patient, other] = afterTimeout(2)
+    expect(await other).toContain('timeout')
+    letIn.resolve()
+    expect(await patient).toEqual({ one: 1 })
   })
 
   test('pg is closed at once while a slow login goes on', async () => {
