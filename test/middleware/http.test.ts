@@ -1,4 +1,8 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { setImmediate } from 'node:timers/promises'
+import { gzipSync } from 'node:zlib'
 import middy from '@middy/core'
 import { currentOperation, makeLocked, withLock } from 'alonce'
 import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency } from 'alonce/http'
@@ -449,6 +453,34 @@ describe('fetch', () => {
     expect(await request.clone().text()).toBe('paid')
     expect(await (await handler(request)).text()).toBe('paid')
     await expect(handler(request)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'request' })
+  })
+
+  test.each([[null], ['']])('so is one whose body a parser has taken before the adapter, and left %j', async (body) => {
+    const handler = fetchIdempotency(() => new Response('paid'), options())
+    const emptied = (length: string) =>
+      new Request(post().url, { method: 'POST', headers: { 'idempotency-key': 'k1', 'content-length': length }, body })
+    await expect(handler(emptied('14'))).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'request' })
+    expect(await (await handler(emptied('0'))).text()).toBe('paid')
+  })
+
+  test('a response of fetch is replayed as it was read: unpacked, and without the headers of the packed one', async () => {
+    const packed = gzipSync('paid')
+    const headers = { 'content-encoding': 'gzip', 'content-length': `${packed.length}` }
+    await using provider = createServer((_, response) => response.writeHead(201, headers).end(packed)).listen(0, '127.0.0.1')
+    await once(provider, 'listening')
+    const replayOf = async (answer: () => Response | Promise<Response>) => {
+      const handler = fetchIdempotency(answer, options())
+      await handler(post())
+      const replay = await handler(post())
+      return [
+        replay.headers.get('content-encoding'),
+        replay.headers.get('content-length'),
+        Buffer.from(await replay.arrayBuffer()),
+      ]
+    }
+    const url = `http://127.0.0.1:${(provider.address() as AddressInfo).port}`
+    expect(await replayOf(() => fetch(url))).toEqual([null, null, Buffer.from('paid')])
+    expect(await replayOf(() => new Response(packed, { headers }))).toEqual([...Object.values(headers), packed])
   })
 
   test('in front of a whole Hono application', async () => {

@@ -39,23 +39,29 @@ export function fetchIdempotency<A extends unknown[]>(
 /** @throws AlonceError `CONFIG_INVALID` when somebody has read the body */
 async function requestOf(request: Request): Promise<HttpRequest> {
   if (request.bodyUsed || request.body?.locked)
-    throw new AlonceError(
-      'CONFIG_INVALID',
-      'The body of the request has been read, and can’t be compared. Read a clone of it, request.clone(), in what comes before fetchIdempotency.',
-      { option: 'request' },
-    )
+    throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
+  const method = request.method.toUpperCase()
+  const body = request.body ? await bodyOf(request) : new Uint8Array(0)
+  // All payments would look alike. (A request of these two methods can't have a body here.)
+  if (body.length === 0 && Number(request.headers.get('content-length')) > 0 && !['GET', 'HEAD'].includes(method))
+    throw wasRead('Mount this route before every parser, such as express.json().')
   const { pathname, search } = new URL(request.url)
   return {
-    method: request.method.toUpperCase(),
+    method,
     path: pathname,
     query: parsedQuery(search),
-    body: request.body ? await bodyOf(request) : new Uint8Array(0),
+    body,
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]
     },
   }
 }
+
+const wasRead = (remedy: string): AlonceError =>
+  new AlonceError('CONFIG_INVALID', `The body of the request has been read, and can’t be compared. ${remedy}`, {
+    option: 'request',
+  })
 
 /** Each clone lives as long as the original's body: Node before 22.21 and 24.7 may cancel that body when the clone is collected. */
 const clones = /* @__PURE__ */ new WeakMap<object, object>()
@@ -93,7 +99,11 @@ async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ r
     return 'streams'
   }
   const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name.toLowerCase())))
-  return { kept: { statusCode: statusOf(answer), headers, ...encoded(await bodyOf(answer)) } }
+  const body = await bodyOf(answer)
+  // `fetch` unpacks a body, and leaves the headers of the packed one.
+  if (answer.url && headers['content-encoding'] && Number(headers['content-length']) !== body.length)
+    for (const name of ['content-encoding', 'content-length']) delete headers[name]
+  return { kept: { statusCode: statusOf(answer), headers, ...encoded(body) } }
 }
 
 function encoded(bytes: Uint8Array): Pick<Kept, 'body' | 'isBase64Encoded'> {
