@@ -67,15 +67,18 @@ const WARN: ReadonlySet<EventName> = new Set(['lost', 'completion-failed', 'chec
 
 /**
  * Publishes on `node:diagnostics_channel` as `alonce:<event>` and gives the event to `onEvent`. Without `onEvent`, `lost`,
- * `completion-failed`, `checkpoint-failed` and `run-unprotected` print one line of JSON as a warning. What `onEvent` throws becomes a process
- * warning. What a subscriber of the channel throws becomes an uncaught exception: Node.js sees to that, and we can't catch it.
+ * `completion-failed`, `checkpoint-failed` and `run-unprotected` print one line of JSON as a warning, as does `completed` with a `code`. What
+ * `onEvent` throws becomes a process warning. What a subscriber of the channel throws becomes an uncaught exception: Node.js sees to that, and we can't catch it.
  */
 export function emit(event: AlonceEvent, onEvent: OnEvent | undefined): void {
   const topic = CHANNELS[event.event]
   if (topic.hasSubscribers) topic.publish(event)
   if (onEvent) callHook('onEvent', () => onEvent(event))
-  else if (WARN.has(event.event)) printWarning({ alonce: event.event, ...event })
+  else if (WARN.has(event.event) || isUnstored(event)) printWarning({ alonce: event.event, ...event })
 }
+
+/** The function has run, and its result could not be stored: each repetition gets an error. */
+export const isUnstored = ({ event, code }: AlonceEvent): boolean => event === 'completed' && code !== undefined
 
 const ignore = (): void => undefined
 

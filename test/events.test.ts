@@ -28,6 +28,13 @@ describe('events', () => {
     expect(lines.map((line) => line.alonce)).toEqual(['lost', 'completion-failed', 'run-unprotected'])
   })
 
+  test('so does a result that could not be stored: its first caller is served, and notices nothing', () => {
+    const warn = vi.spyOn(console, 'warn').mockImplementation(() => undefined)
+    emit(event('completed'), undefined)
+    emit({ ...event('completed'), code: 'RESULT_TOO_LARGE' }, undefined)
+    expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('RESULT_TOO_LARGE'))
+  })
+
   test('with a listener nothing is printed', () => {
     const warn = vi.spyOn(console, 'warn').mockImplementation(() => undefined)
     const seen: AlonceEvent[] = []

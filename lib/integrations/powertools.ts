@@ -1,5 +1,5 @@
 import { configInvalid } from '../errors.ts'
-import type { AlonceEvent, EventName, OnEvent } from '../events.ts'
+import { type AlonceEvent, type EventName, isUnstored, type OnEvent } from '../events.ts'
 
 /** What we need of a `Logger` of `@aws-lambda-powertools/logger`. */
 export interface PowertoolsLogger {
@@ -81,7 +81,10 @@ export function powertoolsEvents({ logger, metrics, routine = false }: Powertool
   if (logger && typeof logger.warn !== 'function') throw configInvalid('logger', 'must be a Logger of Powertools.')
   if (metrics && typeof metrics.singleMetric !== 'function') throw configInvalid('metrics', 'must be a Metrics of Powertools.')
   return (event) => {
-    logger?.[levelOf(event.event)](`alonce: ${event.kind === 'lock' ? 'lock' : 'operation'} ${event.event}`, { alonce: event })
+    logger?.[isUnstored(event) ? 'warn' : levelOf(event.event)](
+      `alonce: ${event.kind === 'lock' ? 'lock' : 'operation'} ${event.event}`,
+      { alonce: event },
+    )
     if (metrics && (routine || levelOf(event.event) !== 'debug')) count(metrics, event)
     else if (metrics && event.event === 'released') measure(metrics, event)
   }

@@ -78,6 +78,12 @@ describe('the real Logger', () => {
     expect(lines.map((line) => line.level)).toEqual(events.map(() => level))
   })
 
+  test('a result that could not be stored is a warning', async () => {
+    const onEvent = powertoolsEvents({ logger: logger() })
+    await makeIdempotent(() => 1n, { store: memoryStore(), operation: 'pay', key: () => 1, onEvent })()
+    expect(lines.at(-1)).toMatchObject({ level: 'WARN', alonce: { event: 'completed', code: 'RESULT_NOT_SERIALIZABLE' } })
+  })
+
   test('an event that is newer than the adapter is a line all the same', () => {
     powertoolsEvents({ logger: logger() })({ ...common, event: 'enchanted' as AlonceEvent['event'] })
     expect(lines).toMatchObject([{ level: 'INFO', message: 'alonce: operation enchanted' }])
