@@ -186,9 +186,10 @@ export class Checkpoints {
   }
 
   #execute(name: string, value: string, options: SendOptions): Promise<Replies['once.checkpoint']> {
-    const { call, owner } = this.#claim
+    const { call, owner, started } = this.#claim
     const { plan, key } = call
-    const retainMs = plan.hold ? undefined : plan.retainMs
+    // A record that is held, or was once forgotten, outlives its retention.
+    const retainMs = plan.hold || started.epoch ? undefined : plan.retainMs
     return plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options)
   }
 

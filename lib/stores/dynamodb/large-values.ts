@@ -116,7 +116,7 @@ export class LargeValues {
   /** The record now lives longer than the attempt that wrote the checkpoints had planned, and so must they. */
   async #loadCheckpoints(command: OnceBegin, reply: Started, call: Call): Promise<Reply> {
     const { key } = command
-    const retainMs = command.hold || command.reconcile ? MAX_RETAIN_MS : command.retainMs
+    const retainMs = command.hold || command.reconcile || reply.epoch ? MAX_RETAIN_MS : command.retainMs
     const purgeAtMs = reply.expiresAtMs - command.leaseMs + MAX_ATTEMPT_MS + retainMs + DAY_MS
     const load = async ([name, value]: [string, string]): Promise<[string, string]> => {
       if (!isPointer(value)) return [name, value]

@@ -1,5 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto'
+import { withIdempotency } from 'alonce'
 import { describe, expect, test } from 'vitest'
+import { onceKey } from '../../../lib/idempotency/key.ts'
 import type { RecordKey, StoredResult } from '../../../lib/records/record.ts'
 import type { Store } from '../../../lib/stores/store.ts'
 import { type Item, openDynamoDB } from '../../support/dynamodb-backend.ts'
@@ -167,6 +169,23 @@ describe.skipIf(dynamodbMissing)('checkpoints on DynamoDB', () => {
     })
     const items = await shared.items(key)
     expect(Number(partOf(items)?.['ttl']?.N)).toBeGreaterThanOrEqual(Number(items.get('head')?.['ttl']?.N))
+  })
+
+  test('one lives as long as a record that was once forgotten, which is over a year', async () => {
+    const { world, shared, store } = await stage()
+    const own = onceKey('export', { key: 1 })
+    const options = { store, operation: 'export', key: 1 }
+    const fence = await world.run(withIdempotency(options, (operation) => operation.fence))
+    await store.execute({ type: 'once.forget', key: own, owner: 'ann', fence, reason: 'again' })
+    for (const days of [0, 100]) {
+      await world.advance(days * DAY)
+      const failing = withIdempotency(options, ({ checkpoint }) =>
+        checkpoint('step', () => 'x'.repeat(257)).then(() => Promise.reject(new Error('down'))),
+      )
+      await expect(world.run(failing)).rejects.toThrow('down')
+      const items = await shared.items(own)
+      expect(Number(partOf(items)?.['ttl']?.N)).toBeGreaterThanOrEqual(Number(items.get('head')?.['ttl']?.N))
+    }
   })
 
   test('one of 256 bytes lies in the head', async () => {
