@@ -128,6 +128,18 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect(anew.seen).not.toEqual(seen)
   })
 
+  test('docs/reference/errors.md: an operation that has failed with an unreadable checkpoint is ended by a call', async () => {
+    const { cli } = await stuck()
+    const options = { store: cli.store, operation: 'refund', key: 'r-2', onEvent: () => undefined }
+    const refund = () =>
+      withIdempotency(options, ({ checkpoint }) => checkpoint('pay', () => 1n).then(() => Promise.reject(new Error('down'))))
+    await expect(refund()).rejects.toThrow('down')
+    await expect(refund()).rejects.toMatchObject({ code: 'RECORD_UNREADABLE' })
+    expect((await cli.run('forget', 'refund', 'r-2', ...WHY)).status).toBe(4)
+    await withIdempotency(options, () => 'done by hand')
+    expect(await refund()).toBe('done by hand')
+  })
+
   test('settle: it does not run again, and every call gets the result', async () => {
     const { cli, refund, seen } = await stuck()
     expect((await cli.run('settle', 'refund', 'r-1', '--result', '{oops', ...WHY)).err).toContain('--result must be JSON')

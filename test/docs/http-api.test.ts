@@ -17,24 +17,30 @@ async function balancer(listener: RequestListener): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-async function outputOf(language: string, program: string, given?: string): Promise<string> {
+const exampleIn = (language: string): string => new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, 'ms').exec(page)?.[1] ?? ''
+
+async function outputOf(example: string, program: string, given?: string): Promise<string> {
   const address = given ?? (await embedded()).address
-  const [, example = ''] = new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, 'ms').exec(page) ?? []
   const env = { ...process.env, no_proxy: '*' }
   return (await promisify(execFile)(program, ['-c', example.replace('127.0.0.1:7420', address)], { env })).stdout
 }
 
 test('the example with curl takes a lock, and gives it back', async () => {
-  expect(await outputOf('sh', 'sh')).toMatch(/^Work here.*\n.*"released"/)
+  expect(await outputOf(exampleIn('sh'), 'sh')).toMatch(/^Work here.*\n.*"released"/)
 })
 
 test('the example in Python charges once', async () => {
-  expect(await outputOf('python', 'python3')).toBe("charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n")
+  expect(await outputOf(exampleIn('python'), 'python3')).toBe("charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n")
 })
 
 test('the example with curl does not take a balancer’s redirect for the lock', async () => {
   const address = await balancer((_, response) => response.writeHead(308, { location: 'https://alonce.test/' }).end())
-  expect(await outputOf('sh', 'sh', address)).toBe('')
+  expect(await outputOf(exampleIn('sh'), 'sh', address)).toBe('')
+})
+
+test('also if its result holds a Decimal', async () => {
+  const changed = exampleIn('python').replace('f"{cents} cents"', '__import__("decimal").Decimal("12.50")')
+  expect(await outputOf(changed, 'python3')).toBe("charged\n{'receipt': Decimal('12.50')}\n{'receipt': '12.50'}\n")
 })
 
 test('the example in Python sends its result again after a balancer’s 502 and 504', async () => {
@@ -50,6 +56,8 @@ test('the example in Python sends its result again after a balancer’s 502 and 
       ),
     )
   })
-  expect(await outputOf('python', 'python3', front)).toBe("charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n")
+  expect(await outputOf(exampleIn('python'), 'python3', front)).toBe(
+    "charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n",
+  )
   expect(failures).toEqual([])
 })
