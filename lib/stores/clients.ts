@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs'
 import { createConnection, isIP, Socket } from 'node:net'
 import type { AbstractConnector, RedisOptions } from 'ioredis'
-import type { Client as PgClient } from 'pg'
 import type { Sql } from 'postgres'
 import { readable } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { systemRuntime } from '../runtime.ts'
 import { lookup } from './lookup.ts'
+import { PgLogins } from './pg-logins.ts'
 import type { PostgresClient } from './postgres/store.ts'
 import type { NodeRedis } from './redis.ts'
 
@@ -66,55 +66,13 @@ function pgSocket(): Socket {
   })
 }
 
-/**
- * After a restart, the logins of a whole fleet share the server. If each were given up after a time-out and begun anew, none would ever end.
- * So after a failure, one login at a time gets this long, as each does in gRPC. The others still find a new primary quickly.
- */
-const SLOW_LOGIN_MS = 20_000
-
-function pgLogins(Client: typeof PgClient, timeoutMs: number) {
-  let hasFailed = false
-  let slow: PgClient | undefined
-  const cut = (client: PgClient | undefined) => client?.connection?.stream.destroy() // `pg-native` has none
-  /** `options`: the pool's own. It reads the time-out between this and `connect`. */
-  function PoolClient(options: { connectionTimeoutMillis: number }): object {
-    const loginMs = hasFailed && !slow ? Math.max(timeoutMs, SLOW_LOGIN_MS) : timeoutMs
-    options.connectionTimeoutMillis = loginMs
-    try {
-      const client = new Client(options)
-      if (loginMs > timeoutMs) slow = client
-      const login = client.connect.bind(client)
-      const connect = (done: (error: unknown) => void): void => {
-        options.connectionTimeoutMillis = timeoutMs
-        login((error: unknown) => {
-          hasFailed = Boolean(error)
-          if (slow === client) slow = undefined
-          // The pool forgets a login that has failed on our side, as without a password, and the server would wait a minute for it.
-          if (error) cut(client)
-          done(error)
-        })
-      }
-      return Object.assign(client, { connect })
-    } catch (error) {
-      options.connectionTimeoutMillis = timeoutMs
-      // Each new client reads the certificates of the URL. The pool makes it where nobody could catch an error.
-      return Object.assign(new Client(), { connect: (done: (error: unknown) => void) => process.nextTick(done, error) })
-    }
-  }
-  function end(pool: { end(): Promise<void> }): Promise<void> {
-    cut(slow)
-    return pool.end()
-  }
-  return { Client: PoolClient, end }
-}
-
 export async function withPg(connectionString: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('pg').catch(ifMissing('pg'))
   if (!found) return undefined
   const { Client, Pool } = found.default
-  const logins = pgLogins(Client, timeoutMs)
+  const logins: PgLogins = new PgLogins(Client, timeoutMs, () => pool.totalCount)
   const pool = new Pool({
-    Client: logins.Client as never,
+    Client: logins.forPool() as never,
     connectionString,
     stream: pgSocket,
     max: MAX_CONNECTIONS,
@@ -135,7 +93,12 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
     for (let idle = pool.idleCount; idle > SPARED_CONNECTIONS; idle--) pool.query('SELECT 1').catch(() => undefined)
   })
   let ended: Promise<void> | undefined
-  return { client: pool, close: () => (ended ??= logins.end(pool)) }
+  const close = (): Promise<void> => {
+    logins.endSlow()
+    ended ??= pool.end()
+    return ended
+  }
+  return { client: pool, close }
 }
 
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
@@ -261,8 +224,9 @@ class ReplacedPool {
 
 const ignore = (): void => undefined
 
-/** For TLS (SNI): a router in front of many servers goes by it, and neither client of Redis sends it. An address is no name. */
-const serverName = (host = '') => (host === '' || host.startsWith('[') || isIP(host) ? {} : { servername: host })
+/** For TLS (SNI): a router may go by it, and neither client of Redis sends it. RFC 6066 allows no address, and no final dot. */
+const serverName = (host = '') =>
+  host === '' || host.startsWith('[') || isIP(host) ? {} : { servername: host.replace(/\.$/, '') }
 
 /** As the connector of `ioredis`, which has no option for look-ups. */
 function connectorOf(Base: typeof AbstractConnector): NonNullable<RedisOptions['Connector']> {

@@ -1,4 +1,4 @@
-import { execFileSync } from 'node:child_process'
+import { execFile, execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import files, { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
@@ -6,7 +6,9 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Duplex } from 'node:stream'
+import { setImmediate } from 'node:timers/promises'
 import { getCACertificates, setDefaultCACertificates, TLSSocket } from 'node:tls'
+import { promisify } from 'node:util'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { systemClock } from '../../lib/runtime.ts'
 import { notInstalled, withIoredis, withNodeRedis, withPg, withPostgres } from '../../lib/stores/clients.ts'
@@ -133,28 +135,78 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     expect(read.mock.calls.filter(([path]) => path === file)).toHaveLength(1)
   })
 
-  test('I11 pg gets in though each login takes longer than a request may, as when a whole fleet comes back', async () => {
-    const letIn = Promise.withResolvers<void>()
-    function serve(near: Socket, first: Buffer): void {
-      const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
-      near.on('close', () => far.destroy())
-      far.write(first)
-      near.pipe(far).pipe(near)
-    }
-    const url = await serving((...login) => void letIn.promise.then(() => serve(...login)))
-    const ask = await askerOf(withPg, url.href, 15_000)
+  /** Serves the connections with these numbers, and the others only when it is told to. */
+  async function servingOnly(served: readonly number[]) {
+    const sockets: Socket[] = []
+    const serve: (() => void)[] = []
+    const url = await serving((near, first) => {
+      serve.push(() => {
+        const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
+        near.on('close', () => far.destroy())
+        far.write(first)
+        near.pipe(far).pipe(near)
+      })
+      if (served.includes(sockets.push(near))) serve.at(-1)?.()
+    })
+    const ask = await askerOf(withPg, url.href, 5000)
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
-    const afterTimeout = (count: number) => {
-      const answers = Array.from({ length: count }, () => ask('SELECT 1 AS one').catch(String))
-      vi.advanceTimersByTime(15_000)
-      return answers
+    const reached = async (count: number): Promise<void> => {
+      while (sockets.length < count) await setImmediate()
     }
-    expect(await afterTimeout(1)[0]).toContain('timeout')
-    const [patient, other] = afterTimeout(2)
-    expect(await other).toContain('timeout')
-    letIn.resolve()
-    expect(await patient).toEqual({ one: 1 })
+    return { sockets, serve, reached, ask: () => ask('SELECT 1 AS one').catch(String) }
+  }
+
+  test.each([
+    [19_000, { one: 1 }],
+    [20_000, expect.stringContaining('timeout')],
+  ])('I11 pg lets one slow login go on after a failure, as when a whole fleet comes back: %i ms', async (ms, answer) => {
+    const { serve, reached, ask } = await servingOnly([])
+    const first = ask()
+    await reached(1)
+    vi.advanceTimersByTime(5000)
+    expect(await first).toContain('timeout')
+    const slow = ask()
+    await reached(2)
+    vi.advanceTimersByTime(ms)
+    serve[1]?.()
+    expect(await slow).toEqual(answer)
+  })
+
+  test('I11 pg ends its slow login when another has succeeded: it may lead to a former primary', async () => {
+    const { sockets, reached, ask } = await servingOnly([3])
+    const first = ask()
+    await reached(1)
+    vi.advanceTimersByTime(5000)
+    await first
+    void ask()
+    await reached(2)
+    const closed = once(sockets[1] as Socket, 'close')
+    expect(await ask()).toEqual({ one: 1 })
+    await closed
+  })
+
+  test('I11 pg waits for no slow login beside a working connection, which the pool would close as one too many', async () => {
+    const { sockets, reached, ask } = await servingOnly([1])
+    await ask()
+    for (const count of [2, 3]) {
+      const [working, hanging] = [ask(), ask()]
+      await Promise.all([working, reached(count)])
+      const closed = once(sockets[count - 1] as Socket, 'close')
+      vi.advanceTimersByTime(5000)
+      await closed
+      expect(await hanging).toContain('timeout')
+    }
+  })
+
+  test('a slow login of pg keeps no process alive', async () => {
+    const url = await serving(() => undefined)
+    const script = `import { withPg } from ${JSON.stringify(import.meta.resolve('../../lib/stores/clients.ts'))}
+      const { client } = await withPg(process.argv[1], 1000)
+      await client.query('SELECT 1').catch(() => undefined)
+      client.query('SELECT 1').catch(() => console.log('waited for it'))`
+    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script, url.href])
+    expect(stdout).toBe('')
   })
 
   test('pg is closed at once while a slow login goes on', async () => {

@@ -90,10 +90,13 @@ test.each([
   const server = createServer((socket) => socket.once('data', first.resolve).once('data', () => socket.destroy()))
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => void server.close())
-  const ask = await connect(`rediss://:secret@localhost:${(server.address() as AddressInfo).port}`, 60_000)
+  const ask = await connect(`rediss://:secret@cache.test.:${(server.address() as AddressInfo).port}`, 60_000)
+  const { lookup } = dns
+  const here = (_name: string, ...rest: [never, never]) => lookup('127.0.0.1', ...rest)
+  using _everyName = vi.spyOn(dns, 'lookup').mockImplementation(here as never)
   await expect(ask()).rejects.toThrow()
   const HANDSHAKE = 22
   expect((await first.promise)[0]).toBe(HANDSHAKE)
   // A router in front of many servers goes by this name (SNI).
-  expect((await first.promise).includes('localhost')).toBe(true)
+  expect((await first.promise).includes('\0\x0acache.test')).toBe(true) // ten bytes: without the final dot
 })
