@@ -264,7 +264,7 @@ describe('on Lambda', () => {
 
   test('a context that has nothing sensible to say gives a bounded default lease, renewed', async () => {
     const { world, store } = setUp()
-    for (const remaining of [0, -5, Number.NaN, Number.POSITIVE_INFINITY]) {
+    for (const remaining of [0, Number.NaN, Number.POSITIVE_INFINITY]) {
       const context = { getRemainingTimeInMillis: () => remaining }
       const lock = await acquireLock({ store, key: ['k', String(remaining)], context })
       expect(lock.remainingMs()).toBe(59_000)

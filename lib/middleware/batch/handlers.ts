@@ -30,7 +30,7 @@ export interface SqsEvent<R = SqsRecord> {
  * Messages run `concurrency` at once. Those of a FIFO group run in order, and after a failure the rest of the group is returned
  * with it; duplicates of each other run once. A message that is in progress elsewhere is returned, and not run.
  *
- * @throws AlonceError `CONFIG_INVALID` at once. The handler itself rejects only for an event that is no batch
+ * @throws AlonceError `CONFIG_INVALID` at once. The handler itself rejects only for an event that is no batch, or an invocation that is over
  *
  * @example
  * export const handler = idempotentBatch(async (record) => ship(JSON.parse(record.body)), {
@@ -94,7 +94,7 @@ export interface DynamoDBStreamEvent<R = DynamoDBStreamRecord> {
  * As `idempotentBatch`, for a Kinesis stream: records of one partition key run in order. What is returned is the lowest
  * sequence number that failed, where Lambda starts again; what is done behind it is replayed then, and does not run.
  *
- * @throws AlonceError `CONFIG_INVALID` at once. The handler itself rejects only for an event that is no batch
+ * @throws AlonceError `CONFIG_INVALID` at once. The handler itself rejects only for an event that is no batch, or an invocation that is over
  */
 export function idempotentKinesisBatch<R extends KinesisRecord = KinesisRecord, C extends LambdaContext = LambdaContext>(
   recordHandler: RecordHandler<R, C>,

@@ -188,6 +188,24 @@ describe.each(backends)('records of a batch on $name', (backend) => {
     expect(run).not.toHaveBeenCalled()
   })
 
+  test('I45 but an attempt that has charged may take its further steps after that end, and store its result', async () => {
+    const s = await open(backend)
+    const { store } = s.actor()
+    let leftMs = 30_000
+    const context = { getRemainingTimeInMillis: () => leftMs }
+    const book = makeLocked((_context: unknown) => 'booked', { store, key: 'ledger' })
+    const pay = makeIdempotent(
+      (_context: unknown) => {
+        leftMs = -1500
+        return book(context)
+      },
+      { store, operation: 'pay', key: () => 1 },
+    )
+    expect(await s.world.run(pay(context))).toBe('booked')
+    // As a middleware shows its attempt.
+    expect(await s.world.run(book({ ...context, alonce: {} }))).toBe('booked')
+  })
+
   test('I2 a message that fails after its lease leaves the newer attempt’s outcome alone', async () => {
     const s = await open(backend)
     const other = s.actor()
