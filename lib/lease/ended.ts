@@ -85,8 +85,12 @@ export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
   const controller = new AbortController()
   const any = controller.signal
   for (const signal of signals) {
-    if (signal.aborted) controller.abort(signal.reason)
-    signal.addEventListener('abort', () => controller.abort(signal.reason), { signal: any })
+    const abort = (): void => controller.abort(signal.reason)
+    if (signal.aborted) abort()
+    if (any.aborted) break
+    signal.addEventListener('abort', abort)
+    // Not by the option `signal`: Node holds that only weakly, and may never remove the listener.
+    any.addEventListener('abort', () => signal.removeEventListener('abort', abort))
   }
   any.throwIfAborted = () => {
     if (any.aborted) throw any.reason
@@ -104,8 +108,10 @@ export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
  */
 export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
   const value = await fn()
-  refuseGenerator(value)
-  if (!readable(() => isPending(value))) return value
+  if (!readable(() => isPending(value))) {
+    refuseGenerator(value)
+    return value
+  }
   const all = (value as unknown[]).map((one) => resultOf(() => one))
   for (const one of await keepingAlive(Promise.allSettled(all)))
     if ('reason' in one && readable(() => comesOfAbort(one.reason))) throw one.reason

@@ -1,11 +1,13 @@
 import { getEventListeners } from 'node:events'
 import { createServer, IncomingMessage, ServerResponse } from 'node:http'
 import { type AddressInfo, Socket } from 'node:net'
+import { queryObjects } from 'node:v8'
 import {
   acquireLock,
   currentLock,
   currentOperation,
   type LambdaContext,
+  type Lock,
   makeIdempotent,
   makeLocked,
   tryAcquireLock,
@@ -256,12 +258,26 @@ test('L36 an Observable is refused: it would run after the release', async () =>
     await expect(withLock({ store: memoryStore(), key: 'k' }, () => value)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
 })
 
+test('L36 the promises beside such an Observable are waited for first', async () => {
+  const observable = { pipe: () => undefined, subscribe: () => undefined }
+  let wasHeld = false
+  const debit = (lock: Lock) => new Promise(setImmediate).then(() => (wasHeld = lock.remainingMs() > 0))
+  const call = withLock({ store: memoryStore(), key: 'k' }, (lock) => [debit(lock), observable])
+  await expect(call).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  expect(wasHeld).toBe(true)
+})
+
 test('a waiter leaves nothing on a signal that lives as long as the process', async () => {
   const [store, { signal }] = [memoryStore(), new AbortController()]
   // On Node 22, the signal would keep an entry for each of these.
   using any = vi.spyOn(AbortSignal, 'any')
-  await using _held = await acquireLock({ store, key: 'k' })
-  await expect(withLock({ store, key: 'k', waitMs: 5, signal }, () => undefined)).rejects.toMatchObject({ code: 'LOCK_HELD' })
+  const held = await acquireLock({ store, key: 'k' })
+  const waiters = [1, 2, 3].map(() => withLock({ store, key: 'k', waitMs: 60_000, signal }, () => undefined))
+  await expect.poll(() => getEventListeners(signal, 'abort')).toHaveLength(3)
+  // Node holds what removes a listener with the option `signal` only weakly.
+  queryObjects(AbortController)
+  await held.release()
+  await Promise.all(waiters)
   expect(getEventListeners(signal, 'abort')).toEqual([])
   expect(any).not.toHaveBeenCalled()
 })
