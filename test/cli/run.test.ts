@@ -200,6 +200,9 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
       ['get', url],
       ['get', url, 'pay-1'],
       ['ls', url],
+      ['get', 'postgres://db/shop?password=hunter2'],
+      ['get', 'postgres://shop:hunter2/x@db'],
+      ['get', 'raft://hunter2@db'],
       ['run', url, '--', 'true'],
     ]) {
       const { status, out, err } = await cli.run(...args)

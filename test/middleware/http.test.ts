@@ -461,12 +461,19 @@ describe('fetch', () => {
       new Request(post().url, { method: 'POST', headers: { 'idempotency-key': 'k1', 'content-length': length }, body })
     await expect(handler(emptied('14'))).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'request' })
     expect(await (await handler(emptied('0'))).text()).toBe('paid')
+    const comparing = (fingerprint: HttpIdempotencyOptions<Request>['fingerprint']) =>
+      fetchIdempotency(() => new Response('paid'), { ...options(), fingerprint })(emptied('14'))
+    await expect(comparing((_, bytes) => bytes.length)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+    expect((await comparing(() => null)).status).toBe(200)
   })
 
   test('a response of fetch is replayed as it was read: unpacked, and without the headers of the packed one', async () => {
     const packed = gzipSync('paid')
     const headers = { 'content-encoding': 'gzip', 'content-length': `${packed.length}` }
-    await using provider = createServer((_, response) => response.writeHead(201, headers).end(packed)).listen(0, '127.0.0.1')
+    const unknown = { 'content-encoding': 'aes128gcm' }
+    await using provider = createServer(({ url }, response) =>
+      response.writeHead(201, url === '/' ? headers : unknown).end(packed),
+    ).listen(0, '127.0.0.1')
     await once(provider, 'listening')
     const replayOf = async (answer: () => Response | Promise<Response>) => {
       const handler = fetchIdempotency(answer, options())
@@ -480,6 +487,7 @@ describe('fetch', () => {
     }
     const url = `http://127.0.0.1:${(provider.address() as AddressInfo).port}`
     expect(await replayOf(() => fetch(url))).toEqual([null, null, Buffer.from('paid')])
+    expect(await replayOf(() => fetch(`${url}/unknown`))).toEqual(['aes128gcm', null, packed])
     expect(await replayOf(() => new Response(packed, { headers }))).toEqual([...Object.values(headers), packed])
   })
 

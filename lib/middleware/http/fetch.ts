@@ -32,6 +32,9 @@ export function fetchIdempotency<A extends unknown[]>(
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
     const seen = asked(await requestOf(request), request, settings.header)
+    const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
+    // All payments would look alike.
+    if (isCompared && isEmptied(seen.request)) throw wasRead('Let no parser run before it, such as express.json().')
     return exchange(settings, { asked: seen, context, around, answers, run })
   }
 }
@@ -40,23 +43,22 @@ export function fetchIdempotency<A extends unknown[]>(
 async function requestOf(request: Request): Promise<HttpRequest> {
   if (request.bodyUsed || request.body?.locked)
     throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
-  const method = request.method.toUpperCase()
-  const body = request.body ? await bodyOf(request) : new Uint8Array(0)
-  // All payments would look alike. (A request of these two methods can't have a body here.)
-  if (body.length === 0 && Number(request.headers.get('content-length')) > 0 && !['GET', 'HEAD'].includes(method))
-    throw wasRead('Mount this route before every parser, such as express.json().')
   const { pathname, search } = new URL(request.url)
   return {
-    method,
+    method: request.method.toUpperCase(),
     path: pathname,
     query: parsedQuery(search),
-    body,
+    body: request.body ? await bodyOf(request) : new Uint8Array(0),
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]
     },
   }
 }
+
+/** A `Request` of these two methods never has a body. */
+const isEmptied = ({ method, body, header }: HttpRequest): boolean =>
+  body.length === 0 && Number(header('content-length')[0]) > 0 && method !== 'GET' && method !== 'HEAD'
 
 const wasRead = (remedy: string): AlonceError =>
   new AlonceError('CONFIG_INVALID', `The body of the request has been read, and can’t be compared. ${remedy}`, {
@@ -99,11 +101,11 @@ async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ r
     return 'streams'
   }
   const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name.toLowerCase())))
-  const body = await bodyOf(answer)
-  // `fetch` unpacks a body, and leaves the headers of the packed one.
-  if (answer.url && headers['content-encoding'] && Number(headers['content-length']) !== body.length)
+  const body = encoded(await bodyOf(answer))
+  // `fetch` unpacks the encodings that it knows, and leaves the headers of the packed body. What is still packed is no text.
+  if (answer.url && headers['content-encoding'] && !body.isBase64Encoded)
     for (const name of ['content-encoding', 'content-length']) delete headers[name]
-  return { kept: { statusCode: statusOf(answer), headers, ...encoded(body) } }
+  return { kept: { statusCode: statusOf(answer), headers, ...body } }
 }
 
 function encoded(bytes: Uint8Array): Pick<Kept, 'body' | 'isBase64Encoded'> {
