@@ -4,6 +4,8 @@ import { systemRuntime } from '../runtime.ts'
 
 /** As long as gRPC gives a connection. */
 const SLOW_LOGIN_MS = 20_000
+/** After so many time-outs without another login, nobody wants the slow one, and its address may be that of a former primary. */
+const QUIET_TIMEOUTS = 3
 
 type Done = (error: unknown) => void
 
@@ -27,6 +29,9 @@ export class PgLogins {
   #underWay = 0
   #hasFailed = false
   #slow: Client | undefined
+  #stopLooking: (() => void) | undefined
+  /** Since the last login was begun. */
+  #quietTimeouts = 0
 
   constructor(Made: typeof Client, timeoutMs: number, total: () => number) {
     this.#Client = Made
@@ -68,13 +73,16 @@ export class PgLogins {
   }
 
   #watched(client: Client, done: Done): Done {
-    const timers = client === this.#slow ? this.#limit(client) : []
+    if (client === this.#slow) this.#watchSlow(this.#timeoutMs)
+    this.#quietTimeouts = 0
     this.#underWay++
     return (error) => {
       this.#underWay--
       this.#hasFailed = Boolean(error)
-      for (const cancel of timers) cancel()
-      if (client === this.#slow) this.#slow = undefined
+      if (client === this.#slow) {
+        this.#stopLooking?.()
+        this.#slow = undefined
+      }
       // The pool forgets a login that has failed on our side, as without a password, and the server would wait a minute for it.
       if (error) socketOf(client)?.destroy()
       // It may lead to a former primary.
@@ -83,13 +91,14 @@ export class PgLogins {
     }
   }
 
-  /** It goes on only if the server has taken the connection, and then keeps no process alive. */
-  #limit(client: Client): (() => void)[] {
-    const { timer } = systemRuntime
-    const end = (): void => void socketOf(client)?.destroy(new Error('Connection terminated due to connection timeout'))
-    return [
-      timer.after(this.#timeoutMs, () => (socketOf(client)?.connecting ? end() : socketOf(client)?.unref()), 'background'),
-      timer.after(Math.max(this.#timeoutMs, SLOW_LOGIN_MS), end, 'background'),
-    ]
+  /** It goes on only if the server has taken the connection, and while others are begun beside it. */
+  #watchSlow(waitedMs: number): void {
+    const look = (): void => {
+      const socket = socketOf(this.#slow)
+      const isOver = socket?.connecting || ++this.#quietTimeouts >= QUIET_TIMEOUTS || waitedMs >= SLOW_LOGIN_MS
+      if (isOver) socket?.destroy(new Error('Connection terminated due to connection timeout'))
+      else this.#watchSlow(waitedMs + this.#timeoutMs)
+    }
+    this.#stopLooking = systemRuntime.timer.after(this.#timeoutMs, look)
   }
 }

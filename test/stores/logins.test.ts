@@ -1,4 +1,4 @@
-import { execFile, execFileSync } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import files, { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
@@ -8,7 +8,6 @@ import { join } from 'node:path'
 import { Duplex } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { getCACertificates, setDefaultCACertificates, TLSSocket } from 'node:tls'
-import { promisify } from 'node:util'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { systemClock } from '../../lib/runtime.ts'
 import { notInstalled, withIoredis, withNodeRedis, withPg, withPostgres } from '../../lib/stores/clients.ts'
@@ -158,17 +157,22 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
   }
 
   test.each([
-    [19_000, { one: 1 }],
-    [20_000, expect.stringContaining('timeout')],
-  ])('I11 pg lets one slow login go on after a failure, as when a whole fleet comes back: %i ms', async (ms, answer) => {
-    const { serve, reached, ask } = await servingOnly([])
-    const first = ask()
-    await reached(1)
-    vi.advanceTimersByTime(5000)
-    expect(await first).toContain('timeout')
+    ['gets in, as when a whole fleet comes back', 3, true, { one: 1 }],
+    ['ends after 20 seconds', 4, true, expect.stringContaining('timeout')],
+    ['ends sooner if nobody wants it: it may lead to a former primary', 3, false, expect.stringContaining('timeout')],
+  ])('I11 after a failure one login of pg may be slow, and %s', async (_, timeouts, isWanted, answer) => {
+    const { sockets, serve, reached, ask } = await servingOnly([])
+    async function fail(): Promise<void> {
+      const failing = ask()
+      await reached(sockets.length + 1)
+      vi.advanceTimersByTime(5000)
+      expect(await failing).toContain('timeout')
+    }
+    await fail()
     const slow = ask()
     await reached(2)
-    vi.advanceTimersByTime(ms)
+    if (isWanted) for (let count = 0; count < timeouts; count++) await fail()
+    else vi.advanceTimersByTime(timeouts * 5000)
     serve[1]?.()
     expect(await slow).toEqual(answer)
   })
@@ -197,16 +201,6 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
       await closed
       expect(await hanging).toContain('timeout')
     }
-  })
-
-  test('a slow login of pg keeps no process alive', async () => {
-    const url = await serving(() => undefined)
-    const script = `import { withPg } from ${JSON.stringify(import.meta.resolve('../../lib/stores/clients.ts'))}
-      const { client } = await withPg(process.argv[1], 1000)
-      await client.query('SELECT 1').catch(() => undefined)
-      client.query('SELECT 1').catch(() => console.log('waited for it'))`
-    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script, url.href])
-    expect(stdout).toBe('')
   })
 
   test('pg is closed at once while a slow login goes on', async () => {
