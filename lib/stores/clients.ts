@@ -70,9 +70,8 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
   const found = await import('pg').catch(ifMissing('pg'))
   if (!found) return undefined
   const { Client, Pool } = found.default
-  const logins: PgLogins = new PgLogins(Client, timeoutMs, () => pool.totalCount)
   const pool = new Pool({
-    Client: logins.forPool() as never,
+    Client: new PgLogins(Client, timeoutMs).forPool() as never,
     connectionString,
     stream: pgSocket,
     max: MAX_CONNECTIONS,
@@ -93,12 +92,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
     for (let idle = pool.idleCount; idle > SPARED_CONNECTIONS; idle--) pool.query('SELECT 1').catch(() => undefined)
   })
   let ended: Promise<void> | undefined
-  const close = (): Promise<void> => {
-    logins.endSlow()
-    ended ??= pool.end()
-    return ended
-  }
-  return { client: pool, close }
+  return { client: pool, close: () => (ended ??= pool.end()) }
 }
 
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {

@@ -1,12 +1,11 @@
 import { execFileSync } from 'node:child_process'
-import { once } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import files, { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Duplex } from 'node:stream'
-import { setImmediate } from 'node:timers/promises'
 import { getCACertificates, setDefaultCACertificates, TLSSocket } from 'node:tls'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { systemClock } from '../../lib/runtime.ts'
@@ -138,6 +137,7 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
   async function servingOnly(served: readonly number[]) {
     const sockets: Socket[] = []
     const serve: (() => void)[] = []
+    const logins = new EventEmitter()
     const url = await serving((near, first) => {
       serve.push(() => {
         const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
@@ -146,12 +146,17 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
         near.pipe(far).pipe(near)
       })
       if (served.includes(sockets.push(near))) serve.at(-1)?.()
+      logins.emit('begun')
     })
     const ask = await askerOf(withPg, url.href, 5000)
-    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
-    onTestFinished(() => void vi.useRealTimers())
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'] })
+    onTestFinished(() => {
+      vi.useRealTimers()
+      // The pool waits for a login whose timer has gone with the fake ones.
+      for (const socket of sockets) socket.destroy()
+    })
     const reached = async (count: number): Promise<void> => {
-      while (sockets.length < count) await setImmediate()
+      while (sockets.length < count) await once(logins, 'begun')
     }
     return { sockets, serve, reached, ask: () => ask('SELECT 1 AS one').catch(String) }
   }
@@ -177,6 +182,20 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     expect(await slow).toEqual(answer)
   })
 
+  test('I11 the slow login of pg does not outlast a freeze', async () => {
+    const { serve, reached, ask } = await servingOnly([])
+    const first = ask()
+    await reached(1)
+    vi.advanceTimersByTime(5000)
+    await first
+    const slow = ask()
+    await reached(2)
+    vi.setSystemTime(Date.now() + 60_000)
+    vi.advanceTimersByTime(5000)
+    serve[1]?.()
+    expect(await slow).toContain('timeout')
+  })
+
   test('I11 pg ends its slow login when another has succeeded: it may lead to a former primary', async () => {
     const { sockets, reached, ask } = await servingOnly([3])
     const first = ask()
@@ -190,26 +209,17 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     await closed
   })
 
-  test('I11 pg waits for no slow login beside a working connection, which the pool would close as one too many', async () => {
+  test('I11 a slow login of pg does not make the pool close its working connection as one too many', async () => {
     const { sockets, reached, ask } = await servingOnly([1])
     await ask()
     for (const count of [2, 3]) {
       const [working, hanging] = [ask(), ask()]
       await Promise.all([working, reached(count)])
-      const closed = once(sockets[count - 1] as Socket, 'close')
-      vi.advanceTimersByTime(5000)
-      await closed
-      expect(await hanging).toContain('timeout')
+      const closed = count === 2 && once(sockets[1] as Socket, 'close')
+      vi.advanceTimersByTime(count === 2 ? 5000 : 11_000)
+      await Promise.all([hanging, closed])
     }
-  })
-
-  test('pg is closed at once while a slow login goes on', async () => {
-    const url = await serving(() => undefined)
-    const { client, close } = (await withPg(url.href, 50)) ?? notInstalled('PostgreSQL', 'pg')
-    await expect(askOf(client)('SELECT 1', [])).rejects.toThrow(/time/)
-    const patient = askOf(client)('SELECT 1', []).catch((error) => error)
-    await close()
-    expect(String(await patient)).not.toMatch(/time/)
+    expect(await Promise.race([ask(), reached(4)])).toEqual({ one: 1 })
   })
 
   test('pg leaves no half login on the server when it has no password: they would take all its connections', async () => {
