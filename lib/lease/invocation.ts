@@ -22,14 +22,16 @@ function remainingMs(context: LambdaContext | undefined): number {
   if (typeof ms !== 'number' || !Number.isFinite(ms) || ms === 0) return Number.POSITIVE_INFINITY
   if (ms > 0) return ms
   // An attempt that has charged may still store its result, or tidy up: a failure here would have it run again.
-  if (isUnderLease(context)) return Number.POSITIVE_INFINITY
+  if (isInOperation(context)) return Number.POSITIVE_INFINITY
   // The rest of a handler that has timed out goes on in a later invocation, whose end would freeze it at any step.
   throw new AlonceError('LEASE_EXPIRED', `The invocation ended ${-ms} ms ago, so nothing was run. Pass the current context.`)
 }
 
-/** A middleware puts its handles into the context. */
-const isUnderLease = (context: LambdaContext | undefined): boolean =>
-  'alonce' in Object(context) || [innermost('locks'), innermost('operations')].some((run) => run && !isOver(run))
+function isInOperation(context: LambdaContext | undefined): boolean {
+  const run = innermost('operations')
+  // A middleware puts its handle into the context.
+  return (run !== undefined && !isOver(run)) || Object(context).alonce?.operation !== undefined
+}
 
 /** Lambda kills up to 0.7 s after the deadline: until then the code may still be at work. */
 const KILL_GRACE_MS = 1000
@@ -52,7 +54,7 @@ export class TimeLimit {
     this.#stopMs = stopMs
   }
 
-  /** @throws AlonceError `LEASE_EXPIRED` if it is over, except under a lock or an operation */
+  /** @throws AlonceError `LEASE_EXPIRED` if it is over, except within an operation */
   static ofInvocation(context: LambdaContext | undefined, at: ClockReading): TimeLimit {
     const ms = remainingMs(context)
     return new TimeLimit(at, ms, ms - Math.min(ANSWER_MS, ms / 10))

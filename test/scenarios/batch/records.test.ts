@@ -203,7 +203,17 @@ describe.each(backends)('records of a batch on $name', (backend) => {
     )
     expect(await s.world.run(pay(context))).toBe('booked')
     // As a middleware shows its attempt.
-    expect(await s.world.run(book({ ...context, alonce: {} }))).toBe('booked')
+    expect(await s.world.run(book({ ...context, alonce: { operation: {} } }))).toBe('booked')
+  })
+
+  test('I45 a lock alone excuses nothing: a job that has timed out under it begins no further payment', async () => {
+    const s = await open(backend)
+    const { store } = s.actor()
+    const context = { getRemainingTimeInMillis: () => -1500 }
+    const pay = makeIdempotent((_context: unknown) => 'paid', { store, operation: 'pay', key: () => 1 })
+    const job = makeLocked(() => pay(context), { store, key: 'payouts' })
+    for (const call of [job, () => pay({ ...context, alonce: { lock: {} } })])
+      await expect(s.world.run(call())).rejects.toMatchObject({ code: 'LEASE_EXPIRED' })
   })
 
   test('I2 a message that fails after its lease leaves the newer attempt’s outcome alone', async () => {
