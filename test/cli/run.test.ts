@@ -209,7 +209,8 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
       expect({ status, err }, args[0]).toEqual({ status: 2, err: expect.stringContaining('--store') })
       expect(out + err).not.toContain('hunter2')
     }
-    expect((await cli.run('run', 'https://example.com:8443/@ann', '--', 'true')).status).toBe(0)
+    for (const name of ['https://example.com:8443/@ann', 'vacuum-postgres://app@db/shop', 'draft://ann@example.com'])
+      expect((await cli.run('run', name, '--', 'true')).status, name).toBe(0)
   })
 
   // Needs /proc.

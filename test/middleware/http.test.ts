@@ -468,7 +468,8 @@ describe('fetch', () => {
   })
 
   test('a response of fetch is replayed as it was read: unpacked, and without the headers of the packed one', async () => {
-    const packed = gzipSync('paid')
+    const receipt = Buffer.from('bezahlt für', 'latin1')
+    const packed = gzipSync(receipt)
     const headers = { 'content-encoding': 'gzip', 'content-length': `${packed.length}` }
     const unknown = { 'content-encoding': 'aes128gcm' }
     await using provider = createServer(({ url }, response) =>
@@ -486,7 +487,7 @@ describe('fetch', () => {
       ]
     }
     const url = `http://127.0.0.1:${(provider.address() as AddressInfo).port}`
-    expect(await replayOf(() => fetch(url))).toEqual([null, null, Buffer.from('paid')])
+    expect(await replayOf(() => fetch(url))).toEqual([null, null, receipt])
     expect(await replayOf(() => fetch(`${url}/unknown`))).toEqual(['aes128gcm', null, packed])
     expect(await replayOf(() => new Response(packed, { headers }))).toEqual([...Object.values(headers), packed])
   })

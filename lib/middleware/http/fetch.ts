@@ -101,11 +101,17 @@ async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ r
     return 'streams'
   }
   const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name.toLowerCase())))
-  const body = encoded(await bodyOf(answer))
-  // `fetch` unpacks the encodings that it knows, and leaves the headers of the packed body. What is still packed is no text.
-  if (answer.url && headers['content-encoding'] && !body.isBase64Encoded)
-    for (const name of ['content-encoding', 'content-length']) delete headers[name]
-  return { kept: { statusCode: statusOf(answer), headers, ...body } }
+  const bytes = await bodyOf(answer)
+  if (answer.url && isUnpacked(bytes, headers)) for (const name of ['content-encoding', 'content-length']) delete headers[name]
+  return { kept: { statusCode: statusOf(answer), headers, ...encoded(bytes) } }
+}
+
+/** `fetch` unpacks the encodings that it knows, and leaves the headers of the packed body. */
+function isUnpacked(bytes: Uint8Array, { 'content-encoding': encoding, 'content-length': length }: Kept['headers']): boolean {
+  if (encoding === undefined) return false
+  if (encoding === 'gzip') return bytes[0] !== 0x1f || bytes[1] !== 0x8b
+  // What is still packed is hardly ever text.
+  return length === undefined ? !encoded(bytes).isBase64Encoded : Number(length) !== bytes.length
 }
 
 function encoded(bytes: Uint8Array): Pick<Kept, 'body' | 'isBase64Encoded'> {
