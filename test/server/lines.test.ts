@@ -208,3 +208,13 @@ test('one handshake goes on at most, and none after a reset', async () => {
   await closed(first)
   expect(link.hello).toBeUndefined()
 })
+
+test('a handshake that was given up ends after ten seconds: its address may be that of a former server', async () => {
+  const { ask } = await crowded()
+  const { giveUp, near } = await ask()
+  using timers = vi.spyOn(systemRuntime.timer, 'after')
+  giveUp()
+  for (const [ms, due] of timers.mock.calls) if (ms === 10_000) due()
+  await once(near.removeAllListeners('readable').resume(), 'close')
+  expect(near.readableEnded).toBe(true)
+})
