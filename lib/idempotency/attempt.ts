@@ -39,6 +39,7 @@ export class Attempt {
   isInDoubt = false
   #checkpoints: Checkpoints | undefined
   #ended = false
+  #isStopped = false
   /** It has ended without an outcome, and a late step may still be stored. */
   #isLeft = false
   #onEnd: (() => void) | undefined
@@ -55,6 +56,10 @@ export class Attempt {
   get checkpoints(): Checkpoints {
     this.#checkpoints ??= new Checkpoints(this.claim)
     return this.#checkpoints
+  }
+
+  get isAtWork(): boolean {
+    return !(this.#ended || this.#isStopped) || this.#checkpoints?.isAtWork === true
   }
 
   /**
@@ -97,6 +102,7 @@ export class Attempt {
 
   /** Stops timers and aborts the signal; gives nothing back. For an invocation that ends while the function still runs. */
   stop(): void {
+    this.#isStopped = true
     this.claim.lease.finish('deadline')
     if (!this.#ended) this.#tellEnd()
   }
@@ -310,6 +316,7 @@ export class Attempt {
 }
 
 const LEASE = Symbol('lease')
+const IS_AT_WORK = Symbol('isAtWork')
 /** One getter for all handles, and a member of each, so that a handle can be spread or copied. */
 const SIGNAL = {
   enumerable: true,
@@ -335,6 +342,7 @@ class Handle implements OwnedOperation {
   readonly transact: OwnedOperation['transact']
   readonly complete: OwnedOperation['complete']
   readonly [LEASE]: Claim['lease']
+  readonly [IS_AT_WORK]: () => boolean
 
   constructor(attempt: Attempt) {
     const { call, started, lease, owner } = attempt.claim
@@ -352,11 +360,16 @@ class Handle implements OwnedOperation {
     this.transact = (items, result) => attempt.transact(items, result)
     this.complete = (result, { within }) => attempt.completeWithin(within, result)
     this[LEASE] = lease
+    this[IS_AT_WORK] = () => attempt.isAtWork
     Object.defineProperty(this, 'signal', SIGNAL)
   }
 
   get hasEndedEarly(): boolean {
     return this[LEASE].hasEndedEarly
+  }
+
+  get isAtWork(): boolean {
+    return this[IS_AT_WORK]()
   }
 }
 

@@ -159,6 +159,8 @@ export interface Signalling {
   readonly signal: LeaseSignal
   /** Known without making the signal. */
   readonly hasEndedEarly?: boolean
+  /** Of an attempt: it may still store its result, or a step's. */
+  readonly isAtWork?: boolean
 }
 
 /** The one that the calling code runs under, of whichever copy of this package. */

@@ -2,7 +2,7 @@ import { hasMethod } from '../check.ts'
 import { AlonceError } from '../errors.ts'
 import type { ClockReading } from '../records/time.ts'
 import { longest } from '../stores/server-clock.ts'
-import { innermost, isOver } from './ended.ts'
+import { innermost, isOver, outwards, type Signalling } from './ended.ts'
 
 /** What we need of Lambda's context; it is recognised among a wrapped function's arguments by its one method. */
 export interface LambdaContext {
@@ -28,9 +28,10 @@ function remainingMs(context: LambdaContext | undefined): number {
 }
 
 function isInOperation(context: LambdaContext | undefined): boolean {
-  const run = innermost('operations')
-  // A middleware puts its handle into the context.
-  return (run !== undefined && !isOver(run)) || Object(context).alonce?.operation !== undefined
+  const handles: (Signalling | undefined)[] = outwards(innermost('operations'), isOver).map((run) => run.operation)
+  // A middleware puts its handle into the context, from which that of a middy within it inherits.
+  for (let at = Object(context); at; at = Object.getPrototypeOf(at)) handles.push(at.alonce?.operation)
+  return handles.some((handle) => handle?.isAtWork)
 }
 
 /** Lambda kills up to 0.7 s after the deadline: until then the code may still be at work. */

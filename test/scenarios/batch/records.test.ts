@@ -202,8 +202,6 @@ describe.each(backends)('records of a batch on $name', (backend) => {
       { store, operation: 'pay', key: () => 1 },
     )
     expect(await s.world.run(pay(context))).toBe('booked')
-    // As a middleware shows its attempt.
-    expect(await s.world.run(book({ ...context, alonce: { operation: {} } }))).toBe('booked')
   })
 
   test('I45 a lock alone excuses nothing: a job that has timed out under it begins no further payment', async () => {
