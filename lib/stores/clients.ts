@@ -70,8 +70,9 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
   const found = await import('pg').catch(ifMissing('pg'))
   if (!found) return undefined
   const { Client, Pool } = found.default
+  const logins = new PgLogins(Client, timeoutMs)
   const pool = new Pool({
-    Client: new PgLogins(Client, timeoutMs).forPool() as never,
+    Client: logins.forPool() as never,
     connectionString,
     stream: pgSocket,
     max: MAX_CONNECTIONS,
@@ -92,7 +93,12 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
     for (let idle = pool.idleCount; idle > SPARED_CONNECTIONS; idle--) pool.query('SELECT 1').catch(() => undefined)
   })
   let ended: Promise<void> | undefined
-  return { client: pool, close: () => (ended ??= pool.end()) }
+  const close = (): Promise<void> => {
+    logins.close()
+    ended ??= pool.end()
+    return ended
+  }
+  return { client: pool, close }
 }
 
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {

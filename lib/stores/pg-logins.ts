@@ -30,6 +30,7 @@ export class PgLogins {
   readonly #Client: typeof Client
   readonly #timeoutMs: number
   #hasFailed = false
+  #isClosed = false
   #slow: Client | undefined
   #stopLooking: (() => void) | undefined
   #lastBegun = now()
@@ -47,6 +48,11 @@ export class PgLogins {
     }
   }
 
+  /** The pool waits for the slow login, which may carry a last request: it gets no more than a time-out. */
+  close(): void {
+    this.#isClosed = true
+  }
+
   #make(options: PoolOptions): object {
     const mayBeSlow = this.#hasFailed && !this.#slow
     try {
@@ -54,8 +60,6 @@ export class PgLogins {
       if (mayBeSlow && socketOf(client)) {
         this.#slow = client
         options.connectionTimeoutMillis = 0
-        // The pool counts it as a connection, and would close the one that works.
-        options.min++
       }
       const login = client.connect.bind(client)
       const connect = (done: Done): void => {
@@ -70,14 +74,16 @@ export class PgLogins {
   }
 
   #watched(client: Client, options: PoolOptions, done: Done): Done {
+    // The pool counts a login as a connection, and would close the one that works.
+    options.min++
     this.#lastBegun = now()
     if (client === this.#slow) this.#watchSlow(this.#lastBegun)
     return (error) => {
+      options.min--
       this.#hasFailed = Boolean(error)
       if (client === this.#slow) {
         this.#stopLooking?.()
         this.#slow = undefined
-        options.min--
       }
       // The pool forgets a login that has failed on our side, as without a password, and the server would wait a minute for it.
       if (error) socketOf(client)?.destroy()
@@ -91,7 +97,7 @@ export class PgLogins {
   #watchSlow(begun: ClockReading): void {
     const look = (): void => {
       const socket = socketOf(this.#slow)
-      const isUnwanted = longest(this.#lastBegun, now()) >= QUIET_TIMEOUTS * this.#timeoutMs
+      const isUnwanted = this.#isClosed || longest(this.#lastBegun, now()) >= QUIET_TIMEOUTS * this.#timeoutMs
       const isOver = socket?.connecting || isUnwanted || longest(begun, now()) >= SLOW_LOGIN_MS
       if (isOver) socket?.destroy(new Error('Connection terminated due to connection timeout'))
       else this.#watchSlow(begun)

@@ -134,7 +134,7 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
   })
 
   /** Serves the connections with these numbers, and the others only when it is told to. */
-  async function servingOnly(served: readonly number[]) {
+  async function servingOnly(served: readonly number[], timeoutMs = 5000) {
     const sockets: Socket[] = []
     const serve: (() => void)[] = []
     const logins = new EventEmitter()
@@ -148,7 +148,9 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
       if (served.includes(sockets.push(near))) serve.at(-1)?.()
       logins.emit('begun')
     })
-    const ask = await askerOf(withPg, url.href, 5000)
+    const { client, close } = (await withPg(url.href, timeoutMs)) ?? notInstalled('PostgreSQL', 'pg')
+    onTestFinished(close)
+    const ask = async () => (await askOf(client)('SELECT 1 AS one', []))[0]
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'] })
     onTestFinished(() => {
       vi.useRealTimers()
@@ -158,7 +160,7 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     const reached = async (count: number): Promise<void> => {
       while (sockets.length < count) await once(logins, 'begun')
     }
-    return { sockets, serve, reached, ask: () => ask('SELECT 1 AS one').catch(String) }
+    return { sockets, serve, reached, close, ask: () => ask().catch(String) }
   }
 
   test.each([
@@ -220,6 +222,33 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
       await Promise.all([hanging, closed])
     }
     expect(await Promise.race([ask(), reached(4)])).toEqual({ one: 1 })
+  })
+
+  test('I11 nor does a login that hangs within a long time-out', async () => {
+    const { reached, ask } = await servingOnly([1], 15_000)
+    await ask()
+    const [working] = [ask(), ask()]
+    await Promise.all([working, reached(2)])
+    vi.advanceTimersByTime(11_000)
+    expect(await Promise.race([ask(), reached(3)])).toEqual({ one: 1 })
+  })
+
+  test.each([
+    [0, { one: 1 }],
+    [5000, expect.stringContaining('timeout')],
+  ])('closing pg leaves the slow login one time-out: served after %i ms', async (ms, answer) => {
+    const { serve, reached, ask, close } = await servingOnly([])
+    const first = ask()
+    await reached(1)
+    vi.advanceTimersByTime(5000)
+    await first
+    const slow = ask()
+    await reached(2)
+    const closed = close()
+    vi.advanceTimersByTime(ms)
+    serve[1]?.()
+    expect(await slow).toEqual(answer)
+    await closed
   })
 
   test('pg leaves no half login on the server when it has no password: they would take all its connections', async () => {
