@@ -21,6 +21,8 @@ const OPTIONS = {
   connectionsCheckingInterval: 5000,
   keepAlive: true,
   keepAliveInitialDelay: 30_000,
+  // Node 26 does not hand over the body of an upgrade, which `#decline` needs. Node before 22.21 does, and ignores this option.
+  shouldUpgradeCallback: ({ method }: IncomingMessage) => method === 'GET',
 }
 /** Everybody is asked for a certificate. Only members need one (`admit`). */
 const TLS = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: 10_000 }
