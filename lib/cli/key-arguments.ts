@@ -40,7 +40,7 @@ export function prefixOf(name: string): string {
 
 /** Names are shown, and stored. */
 function refusePassword(name: string): void {
-  if (/:\/\/[^/]*:[^/]*@|\b(postgres(ql)?|rediss?):\/\/.*(:.*@|password=)|\brafts?:\/\/.*@/i.test(name))
+  if (/:\/\/[^/]*:[^/]*@|\b(postgres(ql)?|rediss?):\/\/.*(:.*@|password=)|\b(rafts?|rediss?):\/\/.*@/i.test(name))
     throw new UsageError('A URL with a password stands in the place of a name. Put --store in front of it.')
 }
 

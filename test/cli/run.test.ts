@@ -203,6 +203,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
       ['get', 'postgres://db/shop?password=hunter2'],
       ['get', 'postgres://shop:hunter2/x@db'],
       ['get', 'raft://hunter2@db'],
+      ['get', 'redis://hunter2@db'],
       ['run', url, '--', 'true'],
     ]) {
       const { status, out, err } = await cli.run(...args)

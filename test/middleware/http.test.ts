@@ -490,6 +490,17 @@ describe('fetch', () => {
     expect(await replayOf(() => fetch(url))).toEqual([null, null, receipt])
     expect(await replayOf(() => fetch(`${url}/unknown`))).toEqual(['aes128gcm', null, packed])
     expect(await replayOf(() => new Response(packed, { headers }))).toEqual([...Object.values(headers), packed])
+    const fetched = (body: Buffer, encoding: string) => () =>
+      Object.defineProperty(
+        new Response(new Uint8Array(body), { headers: { 'content-encoding': encoding, 'content-length': `${body.length}` } }),
+        'url',
+        { value: url },
+      )
+    // Packed, it may be just as long; and Brotli may leave a short text as it is, between a few bytes.
+    const [text, stillPacked] = [Buffer.from('{"id":1}\n'), Buffer.from('!@\0\x04{"id":"ch_8f3k2"}\x03')]
+    expect(await replayOf(fetched(text, 'br'))).toEqual([null, null, text])
+    expect(await replayOf(fetched(stillPacked, 'br'))).toEqual(['br', `${stillPacked.length}`, stillPacked])
+    expect(await replayOf(fetched(receipt, 'X-Gzip'))).toEqual([null, null, receipt])
   })
 
   test('in front of a whole Hono application', async () => {

@@ -106,12 +106,15 @@ async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ r
   return { kept: { statusCode: statusOf(answer), headers, ...encoded(bytes) } }
 }
 
+const TAB = 9
+
 /** `fetch` unpacks the encodings that it knows, and leaves the headers of the packed body. */
 function isUnpacked(bytes: Uint8Array, { 'content-encoding': encoding, 'content-length': length }: Kept['headers']): boolean {
   if (encoding === undefined) return false
-  if (encoding === 'gzip') return bytes[0] !== 0x1f || bytes[1] !== 0x8b
-  // What is still packed is hardly ever text.
-  return length === undefined ? !encoded(bytes).isBase64Encoded : Number(length) !== bytes.length
+  if (/^(x-)?gzip$/i.test(encoding)) return bytes[0] !== 0x1f || bytes[1] !== 0x8b
+  if (length !== undefined && Number(length) !== bytes.length) return true
+  // What is still packed is no text, or has control characters around it.
+  return !encoded(bytes).isBase64Encoded && !bytes.some((byte) => byte < TAB)
 }
 
 function encoded(bytes: Uint8Array): Pick<Kept, 'body' | 'isBase64Encoded'> {
