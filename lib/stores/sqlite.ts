@@ -1,6 +1,7 @@
 import { readFileSync, realpathSync } from 'node:fs'
 import { readable, refuseUnknown } from '../check.ts'
 import { configInvalid } from '../errors.ts'
+import { emitWarning } from '../events.ts'
 import { closerOf } from './closing.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import type { Rows } from './rows/rows.ts'
@@ -20,7 +21,8 @@ export interface SqliteStore extends Store {
 }
 
 /**
- * Records in a file that the processes of one machine share. Needs nothing but Node 22.13.
+ * Records in a file that the processes of one machine share. Needs nothing but Node 22.13, and warns (`ALONCE_SQLITE`) if
+ * its SQLite is too old to be shared safely.
  *
  * @example
  * const store = sqliteStore({ path: './alonce.db' })
@@ -52,6 +54,7 @@ function opened(path: string | undefined): SqliteDatabase {
   const sqlite = process.getBuiltinModule('node:sqlite')
   if (!sqlite)
     throw configInvalid('path', `needs node:sqlite, which Node has from 22.13 on. This is Node ${process.versions.node}.`)
+  warnOfLogReset(process.versions['sqlite'])
   try {
     return new sqlite.DatabaseSync(path) as SqliteDatabase
   } catch (error) {
@@ -62,6 +65,21 @@ function opened(path: string | undefined): SqliteDatabase {
       `is ${path}: ${messageOf(error)}. Its folder must exist, and this process must be allowed to write there.`,
     )
   }
+}
+
+let hasWarned = false
+
+/** A write beside another process's checkpoint could lose the whole log: https://www.sqlite.org/wal.html#the_wal_reset_bug */
+function warnOfLogReset(version = ''): void {
+  const [major, minor = 0, patch = 0] = version.split('.').map(Number)
+  const isMended = major !== 3 || minor > 51 || (minor === 51 && patch >= 3) || (minor === 50 && patch >= 7)
+  if (isMended || hasWarned) return
+  hasWarned = true
+  emitWarning(
+    `This Node has SQLite ${version}, which can lose records when two processes or stores write to one file: what has run would run again. ` +
+      'Update Node: 22.24 and 24.15 have the mend.',
+    { type: 'AlonceWarning', code: 'ALONCE_SQLITE' },
+  )
 }
 
 /** The log lies beside the file. Containers that share only the file would each have records of their own, and SQLite can't tell. */

@@ -298,3 +298,20 @@ test.skipIf(mounting('true').status !== 0)(
     expect(opened('').status).toBe(0)
   },
 )
+
+test.each([
+  ['3.47.2', 1],
+  ['3.50.4', 1],
+  ['3.51.2', 1],
+  ['3.50.7', 0],
+  ['3.51.3', 0],
+  ['3.51.10', 0],
+  ['3.54.1', 0],
+])('SQLite %s, which may lose a whole log when two processes write, is warned of %i times', async (sqlite, times) => {
+  vi.resetModules()
+  const anew = await import('../../lib/stores/sqlite.ts')
+  using _versions = vi.spyOn(process, 'versions', 'get').mockReturnValue({ ...process.versions, sqlite })
+  using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  for (const name of ['first.db', 'second.db']) anew.sqliteRows({ path: join(folder, name) }).close()
+  expect(warn.mock.calls.map(([, options]) => Object(options).code)).toEqual(Array(times).fill('ALONCE_SQLITE'))
+})
