@@ -12,7 +12,6 @@ import type { CliHost } from '../../lib/cli/host.ts'
 import { alonce } from '../../lib/cli/program.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
 import { acquireLock, type CrashedAttempt, withIdempotency } from '../../lib/index.ts'
-import { lockKey } from '../../lib/records/key.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
@@ -122,16 +121,6 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     // Of a quorum, a slow member may leave open whether it has taken the renewal.
     const code = kind === 'quorum' ? expect.stringMatching(/^(LEASE_LOST|OUTCOME_UNCERTAIN)$/) : 'LEASE_LOST'
     await expect(lock.renew()).rejects.toMatchObject({ code })
-  })
-
-  test.skipIf(missing ?? kind === 'raft')('fences raise also lifts a fence that is ahead of the clock', async () => {
-    const { run, store } = await opened()
-    await (await acquireLock({ store, key: 'ledger' })).release()
-    const fenceNow = async () => (await store.read(lockKey('ledger')))?.fence ?? 0
-    await run('fences', 'raise', '--yes')
-    const ahead = await fenceNow()
-    await run('fences', 'raise', '--yes')
-    expect((await fenceNow()) - ahead).toBeGreaterThanOrEqual(60_000)
   })
 
   test.skipIf(missing ?? kind === 'raft')(

@@ -116,7 +116,7 @@ const AHEAD_MS = 60_000
 
 /**
  * Raises fence and version of every record to the database's time in milliseconds, like the one for DynamoDB: that is above every fence
- * that a backup has lost. Here a key may be granted more than once a millisecond: a fence that has run ahead rises from where it is.
+ * that a backup has lost.
  */
 async function* raiseFences(rows: Rows, clock: LastTime): AsyncGenerator<RaisedFences> {
   let fence: number | undefined
@@ -132,14 +132,13 @@ async function* raiseFences(rows: Rows, clock: LastTime): AsyncGenerator<RaisedF
   }
 }
 
-/** @returns `false` if the record is gone */
-async function raise(rows: Rows, { key, ...first }: ListedRows['rows'][number], least: number): Promise<boolean> {
+/** @returns `false` if the record's fence is higher already, or the record is gone */
+async function raise(rows: Rows, { key, ...first }: ListedRows['rows'][number], fence: number): Promise<boolean> {
   for (let row: Row | undefined = first; ; ) {
     const record = recordOf(row, key as RecordKey)
-    if (!row || !record) return false
-    const fence = Math.max(least, record.fence + AHEAD_MS)
+    if (!row || !record || record.fence >= fence) return false
     // Not ahead of the time: versions would be counted one by one, and could come again after the next failover.
-    const version = Math.max(least - AHEAD_MS, record.version + 1)
+    const version = Math.max(fence - AHEAD_MS, record.version + 1)
     // Who reconciles is told the fence that the attempt had.
     const held = record.kind === 'once' && record.hold ? { crashed: crashedIn(record) } : {}
     const next = rowOf({ ...record, ...held, fence: fence as AlonceRecord['fence'], version })
