@@ -1,5 +1,5 @@
 import type { AsyncLocalStorage } from 'node:async_hooks'
-import { readable, refuseGenerator } from '../check.ts'
+import { hasMethod, readable, refuseGenerator } from '../check.ts'
 import { AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
 import { keepingAlive } from '../runtime.ts'
@@ -120,14 +120,18 @@ export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
 
 const isPending = (value: unknown): boolean => Array.isArray(value) && value.some((one) => isPromise(one) || isPending(one))
 
-const BODY_MEMBERS = ['bodyUsed', 'getReader', 'pipe']
+/** Each value of Effect has a `pipe` too. */
+const isBody = (value: object): boolean =>
+  ('bodyUsed' in value && typeof value.bodyUsed === 'boolean') ||
+  hasMethod(value, 'getReader') ||
+  (hasMethod(value, 'pipe') && hasMethod(value, 'on'))
 
 /**
  * A body that comes from elsewhere may be fetched with the lease's signal, and is read after the function has returned it. The function
  * has run, so nothing may throw here: there may be no global `Response` (Jest with jsdom), and a strict proxy refuses unknown names.
  */
 export function isStillRead(value: unknown): boolean {
-  return typeof value === 'object' && value !== null && readable(() => BODY_MEMBERS.some((name) => name in value)) === true
+  return typeof value === 'object' && value !== null && readable(() => isBody(value)) === true
 }
 
 /** Code that was called under a lock or an operation. */
