@@ -1,3 +1,4 @@
+import { isProxy } from 'node:util/types'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
 import { refusedRow, transactionOpen, unanswered } from '../rows/rows.ts'
 
@@ -53,13 +54,18 @@ function originalConnect(pool: object): unknown {
 
 const isPlain = (pool: Pool): boolean => pool.connect === originalConnect(pool)
 
+/** A proxy of the `sql` of `postgres`, or a copy of its members. */
+const isWrappedSql = (client: object): boolean => isProxy(client) || (typeof client === 'object' && 'begin' in client)
+
 /**
  * Plain pools only. A wrapper may choose its database by who calls it (`AsyncLocalStorage`), and on a single connection the caller may have begun
  * a transaction by the time that the batch is sent.
  */
 export const takesBatches = (client: PostgresClient): boolean =>
   (isPool(client) && isPlain(client)) ||
-  ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
+  ('unsafe' in client &&
+    !isWrappedSql(client) &&
+    Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
 
 /**
  * A wrapper may run our statements in its caller's transaction, as ORMs do, and so does a single connection of `postgres`. One of `pg`

@@ -146,3 +146,30 @@ test.skipIf(serverMissing('postgres'))('I22 so does a pool whose connect() choos
   await Promise.all(names.flatMap((name) => tenant.run(name, () => insert(rows, [name]))))
   for (const name of names) expect((await admin.query(`SELECT key FROM ${name}.alonce`)).rows).toEqual([{ key: name }])
 })
+
+test.skipIf(serverMissing('postgres')).each([
+  [
+    'a proxy',
+    (pool: postgres.Sql, current: () => postgres.Sql) => new Proxy(pool, { get: (_, name) => Reflect.get(current(), name) }),
+  ],
+  [
+    'a copy',
+    (pool: postgres.Sql, current: () => postgres.Sql) => ({
+      ...pool,
+      unsafe: (text: string, values: never[]) => current().unsafe(text, values),
+    }),
+  ],
+])('I22 %s of postgres that joins its caller’s transaction is refused there, and takes no bystander along', async (_, wrap) => {
+  const pool = postgres(serverUrl('postgres'), { onnotice: () => undefined })
+  onTestFinished(() => pool.end())
+  const table = `t${randomUUID().replaceAll('-', '')}`
+  await pool.unsafe(postgresTable(table))
+  const ambient = new AsyncLocalStorage<postgres.Sql>()
+  const rows = postgresRows({ client: wrap(pool, () => ambient.getStore() ?? pool), table })
+  const rolledBack = pool.begin(async (transaction) => {
+    const writes = [...ambient.run(transaction as never, () => insert(rows, ['mine'])), ...insert(rows, ['bystander'])]
+    throw await Promise.allSettled(writes)
+  })
+  await expect(rolledBack).rejects.toMatchObject([{ reason: { code: 'CONFIG_INVALID' } }, { value: { applied: true } }])
+  expect((await rows.load('bystander')).row).toBeDefined()
+})
