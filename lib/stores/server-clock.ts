@@ -54,6 +54,11 @@ export class ServerClock {
     return this.#last ? longest(this.#last.sent, now) : Number.POSITIVE_INFINITY
   }
 
+  /** How far our two clocks have come apart since the last stamp was asked for, as in a freeze. */
+  disagreementMs(now: ClockReading): number {
+    return this.#last ? longest(this.#last.sent, now) - shortest(this.#last.sent, now) : 0
+  }
+
   /** The server's time at `now`, in whole milliseconds; `UNKNOWN_TIME` before the first observation. */
   read(now: ClockReading = readClock(this.#clock)): Interval {
     if (!this.#last) return UNKNOWN_TIME

@@ -7,16 +7,17 @@ import { type Observation, ServerClock } from '../server-clock.ts'
 const RESOLUTION_MS = 1000
 /**
  * A process that was frozen and one whose wall clock was set forward look the same from inside. The latest time that it can be
- * allows for a freeze, so after a change of the clock the next lease would be longer by this much. `CLOCK_SPREAD_MS` of
- * `lib/records/late.ts` counts on it.
+ * allows for the one and the earliest for the other: a new lease would be longer by this much, and a dead holder's would seem so.
  */
+const MAX_DISAGREEMENT_MS = 2000
+/** `CLOCK_SPREAD_MS` of `lib/records/late.ts` counts on it. */
 const MAX_WIDTH_MS = RESOLUTION_MS + 60_000
 /** By then our clocks may have drifted by a second, and the next lease would be longer by that. */
 const MAX_AGE_MS = 900_000
 
 /**
  * DynamoDB's time, from the `Date` header of its replies. Nothing is known before the first one, so the first request of a
- * store is a read. So is the next one after a quarter of an hour without a reply, and when our own clocks disagree by more than a minute.
+ * store is a read. So is the next one after a quarter of an hour without a reply, and when our own clocks disagree, as after a freeze.
  */
 export class TableClock {
   readonly #server: ServerClock
@@ -35,6 +36,7 @@ export class TableClock {
   /** Whether a command may begin with what is known, or must learn the time first. */
   isClear(at: ClockReading): boolean {
     const { earliest, latest } = this.#server.read(at)
+    if (this.#server.disagreementMs(at) > MAX_DISAGREEMENT_MS) return false
     return latest - earliest <= MAX_WIDTH_MS && this.#server.ageMs(at) <= MAX_AGE_MS
   }
 

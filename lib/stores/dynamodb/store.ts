@@ -130,7 +130,9 @@ class DynamoDBStore implements Store {
       await call.wait(Math.min(leftMs, call.remainingMs), first.over)
       if (this.#clock.isClear(call.at)) return undefined
     }
-    return this.#readFirst(key, call)
+    const seen = await this.#readFirst(key, call)
+    // The process may have been frozen during that read.
+    return this.#clock.isClear(call.at) ? seen : this.#readFirst(key, call)
   }
 
   async #readFirst(key: RecordKey, call: Call): Promise<Seen> {

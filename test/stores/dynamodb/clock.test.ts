@@ -177,13 +177,44 @@ describe.skipIf(dynamodbMissing)('the wall clock is set forward between two call
     expect(await acquire(b, 'B')).toMatchObject({ outcome: 'acquired', tookOver: true })
   })
 
-  test('a minute costs no request, more costs one, once', async () => {
+  test('L3 a process that thaws sees that a lease has ended meanwhile: a job that skips would never run', async () => {
+    const { world, process } = await stage()
+    const [dead, b] = [process(), process()]
+    await granted(dead, 'A')
+    expect(await acquire(b, 'B')).toMatchObject({ outcome: 'held' })
+    b.client.freeze()
+    await world.advance(LEASE + 5000)
+    b.client.thaw()
+    expect(await acquire(b, 'B again')).toMatchObject({ outcome: 'acquired', tookOver: true })
+  })
+
+  test('L3 a change of less than a minute does not make the next lease longer either', async () => {
+    const { world, process } = await stage()
+    const a = process()
+    await a.store.read(lock)
+    // So looks a request that a freeze has held up, too: the wall clock has gone on since it was sent, and the server's stamp has not.
+    a.client.wallOffsetMs += 45_000
+    expect((await granted(a, 'A')).expiresAtMs - world.now).toBeLessThanOrEqual(LEASE + 1100)
+  })
+
+  test('L3 nor does a freeze during the command’s own first read', async () => {
+    const { world, process } = await stage()
+    const a = process()
+    a.server.answer = () => {
+      a.server.answer = undefined
+      a.client.wallOffsetMs += HOUR
+      return undefined
+    }
+    expect((await granted(a, 'A')).expiresAtMs - world.now).toBeLessThanOrEqual(LEASE + 1100)
+  })
+
+  test('two seconds cost no request, more costs one, once', async () => {
     const { world, process } = await stage()
     const a = process()
     await a.store.read(lock)
     for (const [frozenMs, requests] of [
-      [59_000, ['lock.acquire', 'lock.release']],
-      [61_000, ['read', 'lock.acquire', 'lock.release']],
+      [1900, ['lock.acquire', 'lock.release']],
+      [2100, ['read', 'lock.acquire', 'lock.release']],
     ] as const) {
       a.wire.sent.length = 0
       a.client.freeze()

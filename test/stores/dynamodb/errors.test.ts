@@ -205,7 +205,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     const first = { accessKeyId: 'key2', secretAccessKey: 'secret' }
     const answers = [first, { ...first }]
     const credentials = async () => answers.shift() as never
-    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => nowMs } }
     const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey(refusal) })
     const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime, maxAttempts: 1 })
     await store.execute(release)
@@ -228,7 +228,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     const credentials = async () => ({ accessKeyId: `good${++issued}`, secretAccessKey: 'secret' })
     const gate: { handle(request: object): unknown } = refusingFirstKey()
     const handle = (request: object) => gate.handle(isDenied ? { headers: { authorization: 'Credential=role/' } } : request)
-    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => nowMs } }
     const clientConfig = localConfig({ credentials, requestHandler: { handle } as never })
     const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
     for (nowMs of [0, 20_000, 40_000]) {
