@@ -1,4 +1,5 @@
 import { isProxy } from 'node:util/types'
+import { hasMethod } from '../../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
 import { refusedRow, transactionOpen, unanswered } from '../rows/rows.ts'
 
@@ -62,10 +63,12 @@ const isWrappedSql = (client: object): boolean => isProxy(client) || (typeof cli
  * a transaction by the time that the batch is sent.
  */
 export const takesBatches = (client: PostgresClient): boolean =>
+  isOnePool(client) && !('unsafe' in client && isWrappedSql(client))
+
+/** Any other client may have a pool for each tenant. */
+export const isOnePool = (client: PostgresClient): boolean =>
   (isPool(client) && isPlain(client)) ||
-  ('unsafe' in client &&
-    !isWrappedSql(client) &&
-    Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
+  ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
 
 /**
  * A wrapper may run our statements in its caller's transaction, as ORMs do, and so does a single connection of `postgres`. One of `pg`
@@ -95,6 +98,8 @@ export function askOf(client: PostgresClient): Ask {
       'is of "postgres" 3, whose pool may run a statement in somebody else’s transaction. Update it to 4, or use openStore(url), which has a pool of its own.',
     )
   if (isPool(client)) return (text, values) => askPool(client, text, values)
+  if (!('unsafe' in client || hasMethod(client, 'query')))
+    throw configInvalid('client', 'is a proxy that hides what it stands for. Give the store the sql of "postgres" itself.')
   // Of `postgres`, only one with `max: 1` lets others into a transaction.
   return 'unsafe' in client ? ask : (text, values) => askSingle(client, text, values)
 }
@@ -219,8 +224,8 @@ const LASTING: readonly (readonly [RegExp, ErrorCode, string])[] = [
   [/^(28...|42501)$/, 'STORE_DENIED', 'Check the login. The role needs SELECT, INSERT, UPDATE and DELETE on the table.'],
   [/^(42...|0A000)$/, 'STORE_SCHEMA', 'The table is not one of Alonce, or of another version.'],
 ]
-/** It said itself that the statement has no effect. Not so when the connection or the server went down: it may have committed before. */
-const UNDONE = /^(?!08|57P|58|40003)(?=.*\d)[0-9A-Z]{5}$/
+/** It said itself that the statement has no effect. Not so when the connection or the server went down: it may have committed before. `P1…` and up are Prisma's. */
+const UNDONE = /^(?!08|57P|58|40003|P[1-9])(?=.*\d)[0-9A-Z]{5}$/
 /** It was never sent. */
 const UNSENT = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|CONNECT_TIMEOUT|57P03)$/
 

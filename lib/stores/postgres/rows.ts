@@ -24,6 +24,7 @@ import {
   failure,
   hidesTransactions,
   inTransaction,
+  isOnePool,
   isPglite,
   notInTransaction,
   type PostgresClient,
@@ -78,9 +79,8 @@ class PostgresRows implements Rows {
     this.#batches = takesBatches(client) ? { insert: of('insert'), update: of('update') } : undefined
   }
 
-  /** One that follows its caller may have a pool for each tenant. */
   get queue(): object | undefined {
-    return this.followsCaller ? undefined : this.#client
+    return isOnePool(this.#client) ? this.#client : undefined
   }
 
   watch(watcher: Watcher): void {

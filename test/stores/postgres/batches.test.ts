@@ -172,4 +172,16 @@ test.skipIf(serverMissing('postgres')).each([
   })
   await expect(rolledBack).rejects.toMatchObject([{ reason: { code: 'CONFIG_INVALID' } }, { value: { applied: true } }])
   expect((await rows.load('bystander')).row).toBeDefined()
+  // All stores on it stand in one line, or a burst would cost their leases.
+  expect(rows.queue).toBeDefined()
+})
+
+test('I11 a code of Prisma is no word of the server: the write may have been applied', async () => {
+  const query = () => Promise.reject(Object.assign(new Error('Server has closed the connection.'), { code: 'P1017' }))
+  await expect(Promise.all(insert(postgresRows({ client: { query } }), 'a'))).rejects.toMatchObject({ maybeApplied: true })
+})
+
+test('a lazy proxy of postgres, which has no members until they are read, is refused: it would count as an outage', () => {
+  const client = new Proxy({} as postgres.Sql, { get: (_, name) => (name === 'unsafe' ? async () => [] : undefined) })
+  expect(() => postgresRows({ client })).toThrow('itself')
 })
