@@ -120,11 +120,9 @@ export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
 
 const isPending = (value: unknown): boolean => Array.isArray(value) && value.some((one) => isPromise(one) || isPending(one))
 
-/** Each value of Effect has a `pipe` too. */
+/** Each value of Effect has a `pipe` too. `bodyUsed` is not read: the lazy response of Hono’s adapter would rebuild itself. */
 const isBody = (value: object): boolean =>
-  ('bodyUsed' in value && typeof value.bodyUsed === 'boolean') ||
-  hasMethod(value, 'getReader') ||
-  (hasMethod(value, 'pipe') && hasMethod(value, 'on'))
+  'bodyUsed' in value || hasMethod(value, 'getReader') || (hasMethod(value, 'pipe') && hasMethod(value, 'on'))
 
 /**
  * A body that comes from elsewhere may be fetched with the lease's signal, and is read after the function has returned it. The function
