@@ -30,7 +30,7 @@ const MAX_BODY_BYTES = 10_485_760
 export function httpServer({ routes, onRequest }: HttpServerOptions): Server {
   return createServer((request, response) => {
     const from = performance.now()
-    const route = `${request.method} ${new URL(request.url ?? '/', 'http://localhost').pathname}`
+    const route = `${request.method} ${request.url?.split('?')[0]}`
     void answerTo(request, routes[route]).then(({ status, headers, body }) => {
       response.writeHead(status, { ...headers, 'content-length': body.length }).end(body)
       const replayed = headers['Idempotency-Replayed'] === 'true'

@@ -1,11 +1,16 @@
-import { watch } from 'node:fs'
+import { readdirSync, watch } from 'node:fs'
 import { join } from 'node:path'
 
 /** Editors write a file in several steps, and several files at once. Wait until no file changes for this time. */
 const QUIET_MS = 100
 
+function withSubfolders(folder: string): string[] {
+  const inner = readdirSync(folder, { recursive: true, withFileTypes: true }).filter((entry) => entry.isDirectory())
+  return [folder, ...inner.map(({ parentPath, name }) => join(parentPath, name))]
+}
+
 /**
- * Calls `onChange` with the TypeScript files that changed. Waits for the previous call to finish.
+ * Calls `onChange` with the TypeScript files that changed, in the folders that there are now. Waits for the previous call to finish.
  *
  * @returns a function that stops watching
  */
@@ -24,8 +29,9 @@ export function watchSources(folders: readonly string[], onChange: (files: reado
     })
     await work()
   }
-  const watchers = folders.map((folder) =>
-    watch(folder, { recursive: true }, (_kind, name) => {
+  // Each by itself: on Linux, the option `recursive` loses a file that is saved by a rename.
+  const watchers = folders.flatMap(withSubfolders).map((folder) =>
+    watch(folder, (_kind, name) => {
       if (!name?.endsWith('.ts')) return
       changed.add(join(folder, name))
       clearTimeout(timer)

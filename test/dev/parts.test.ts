@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type IncomingMessage } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -103,6 +103,12 @@ describe('ports', () => {
     expect(answer.status).toBe(413)
     server.close()
   })
+
+  test('a path that is no URL is not found', async () => {
+    const server = httpServer({ routes: {}, onRequest: () => undefined })
+    expect((await fetch(`http://127.0.0.1:${await listen(server, 0)}//`)).status).toBe(404)
+    server.close()
+  })
 })
 
 describe('the queue', () => {
@@ -184,6 +190,22 @@ test('watchSources reports the TypeScript files that changed, in one call', asyn
   await delay(50)
   for (const name of ['a.ts', 'b.ts', 'notes.txt']) writeFileSync(join(sources, name), '')
   expect([...(await told.promise)].sort()).toEqual([join(sources, 'a.ts'), join(sources, 'b.ts')])
+  stop()
+})
+
+test('watchSources goes on reporting a file that is saved by a rename', async () => {
+  const sources = join(folder, 'renamed')
+  const file = join(sources, 'a.ts')
+  mkdirSync(sources)
+  writeFileSync(file, '')
+  let told = Promise.withResolvers<readonly string[]>()
+  const stop = watchSources([sources], async (files) => told.resolve(files))
+  for (const text of ['1', '2', '3']) {
+    told = Promise.withResolvers()
+    writeFileSync(`${file}~`, text)
+    renameSync(`${file}~`, file)
+    expect(await told.promise).toEqual([file])
+  }
   stop()
 })
 
