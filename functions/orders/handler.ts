@@ -29,7 +29,7 @@ export function ordersHandler({ store, tableName, ...alonce }: OrdersOptions): O
     key: ({ body }) => parseOrder(body).orderId,
     fingerprint: ({ body }) => parseOrder(body),
     label: ({ body }) => `order ${parseOrder(body).orderId}`,
-    // A message lives for 14 days, and for 14 more once somebody has redriven it from the dead-letter queue.
+    // A message lives for up to 14 days, and for 14 more once somebody has redriven it from the dead-letter queue.
     retainMs: 30 * DAY_MS,
   })
 }

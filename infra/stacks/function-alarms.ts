@@ -37,7 +37,7 @@ export class FunctionAlarms extends Construct {
           metric: queue.metricApproximateNumberOfMessagesVisible(),
           threshold: 1,
           evaluationPeriods: 1,
-          alarmDescription: `${name}: there are events in its dead-letter queue, which keeps them for 14 days. Fix the cause, then redrive them.`,
+          alarmDescription: `${name}: there are events in its dead-letter queue, which keeps them for 14 days. Fix the cause, then redrive them; SQS can't for a function that is invoked asynchronously, so invoke it with each.`,
         }),
       ),
     ]
