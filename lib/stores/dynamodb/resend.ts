@@ -1,6 +1,7 @@
 import { DynamoDBClient, type DynamoDBClientConfig } from '@aws-sdk/client-dynamodb'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Call } from '../call.ts'
+import { readClock } from '../server-clock.ts'
 import type { TableClock } from './clock.ts'
 import { type Connections, connectionsOf, type HttpHandler } from './connections.ts'
 import { judge, type RefusedItem, type Verdict } from './errors.ts'
@@ -204,7 +205,8 @@ export class RequestLog {
     this.#requests++
     this.#isRefused = false
     this.isBroken = true
-    const sent = call.at
+    // Not `call.at`: the process may have been blocked since, and all its leases would seem shorter by as much.
+    const sent = readClock(call.runtime.clock)
     call.onRequest()
     const result = await request()
     this.isBroken = false

@@ -300,3 +300,16 @@ describe.skipIf(dynamodbMissing)('without a Date in the replies', () => {
     expect(a.store.now()).toEqual(before)
   })
 })
+
+test.skipIf(dynamodbMissing)('L3 a block of the process between a call and its request does not put the time ahead', async () => {
+  const { world, shared } = await stage()
+  const client = world.client()
+  let blockedMs = 0
+  const { wall, monotonic } = client.clock
+  const clock = { wall: () => wall() + blockedMs, monotonic: () => monotonic() + blockedMs }
+  const { store, server } = shared.connect(client, { runtime: { clock, random: client.random, timer: client.timer } })
+  const read = store.read(lock)
+  blockedMs = server.dateOffsetMs = 20_000
+  await read
+  expect(store.now().latest - (world.now + blockedMs)).toBeLessThanOrEqual(1100)
+})

@@ -54,7 +54,7 @@ describe.skipIf(dynamodbMissing)(`requests on DynamoDB Local (${dynamodbMissing 
     expect(sent).toEqual(['once.begin', 'once.begin', 'once.complete', 'once.begin'])
   })
 
-  test('a command that is answered at once reads the clocks when it is answered, and at no other time', async () => {
+  test('a command that is answered at once reads the clocks when its request leaves and is answered, and at no other time', async () => {
     const { store, runtime, sent } = await client()
     const { monotonic, wall } = runtime.clock
     const reads: string[] = []
@@ -69,7 +69,7 @@ describe.skipIf(dynamodbMissing)(`requests on DynamoDB Local (${dynamodbMissing 
     await store.execute({ type: 'lock.acquire', key, owner: 'A', leaseMs: LEASE }, { sentAt, onAnswer })
     await store.execute({ type: 'lock.release', key, owner: 'A' }, { sentAt, onAnswer })
     expect(sent).toEqual(['lock.acquire', 'lock.release'])
-    expect(reads).toEqual(['monotonic', 'wall', 'monotonic', 'wall'])
+    expect(reads).toEqual(Array(4).fill(['monotonic', 'wall']).flat())
     expect(answers).toEqual([sentAt, sentAt])
   })
 })
