@@ -203,8 +203,8 @@ function connection(client: Ioredis | NodeRedis): Connection {
 
 function failure(error: unknown): AlonceError {
   const message = error instanceof Error ? error.message : String(error)
-  // ioredis 5 puts the arguments of a refused command into its error: here, the password.
-  const cause = Object(error).command?.name === 'auth' ? new Error(message) : error
+  // ioredis puts the arguments of a refused command into its error: the password, or the record.
+  const cause = Object(error).command ? new Error(message) : error
   if (/\b(NOAUTH|WRONGPASS|NOPERM|ACL failure|user executing the script)\b/.test(message))
     return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
   if (/DB index|SELECT is not allowed|unknown command|^MOVED /.test(message))

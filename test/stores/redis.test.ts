@@ -272,3 +272,14 @@ test('I33 the clients of redis for Sentinel and for a cluster are refused: each 
   for (const client of [createSentinel({ name: 'main', sentinelRootNodes: nodes }), createCluster({ rootNodes: [] })])
     expect(() => redisStore({ client: client as never })).toThrow('Take ioredis')
 })
+
+test('the error of a refused script does not show the record, which ioredis puts into its own', async () => {
+  const refused = Object.assign(new Error('OOM command not allowed'), { command: { name: 'eval', args: ['SECRET-4242'] } })
+  const client = new Redis({ lazyConnect: true })
+  client.sendCommand = () => Promise.reject(refused)
+  const error = await redisRows({ client })
+    .load('a')
+    .catch((thrown) => thrown)
+  expect(error).toMatchObject({ code: 'STORE_UNAVAILABLE', cause: { message: refused.message } })
+  expect(inspect(error, { depth: 9 })).not.toContain('SECRET')
+})
