@@ -1,6 +1,7 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
-import { once } from 'node:events'
+import { createSocket } from 'node:dgram'
+import { type EventEmitter, once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -10,7 +11,7 @@ import { dieTogether } from './die-together.ts'
 
 /** The reason for skipped tests, and an error message of the demo. */
 export const JAVA_MISSING =
-  'DynamoDB Local needs Java 17 or later, which was not found. Install it, for example with: apt-get install openjdk-17-jre-headless'
+  'DynamoDB Local needs Java 17 or later with its module jdk.compiler, which was not found. Install it, for example with: apt-get install openjdk-17-jre-headless'
 
 const MIN_JAVA = 17
 /** On a busy machine it takes long. */
@@ -19,7 +20,7 @@ const EMULATOR = join(import.meta.dirname, '../node_modules/amplify-dynamodb-sim
 
 /** The major version of Java. @returns `undefined` if there is none that can run DynamoDB Local */
 export function javaVersion(): number | undefined {
-  const { stderr } = spawnSync('java', ['-version'], { encoding: 'utf8' })
+  const { stderr } = spawnSync('java', ['--add-modules=jdk.compiler', '-version'], { encoding: 'utf8' })
   const version = Number(/version "(\d+)/.exec(stderr ?? '')?.[1])
   return version >= MIN_JAVA ? version : undefined
 }
@@ -32,7 +33,7 @@ export interface DynamoDBLocal {
 }
 
 /**
- * Starts AWS's DynamoDB Local, in memory, on a free port. Resolves before it answers, which takes 1.5 s: see `untilUp`.
+ * Starts AWS's DynamoDB Local, in memory, on a free port of the loopback address. Resolves before it answers: see `untilUp`.
  */
 export async function startDynamoDBLocal(): Promise<DynamoDBLocal> {
   const port = await freePort()
@@ -42,10 +43,11 @@ export async function startDynamoDBLocal(): Promise<DynamoDBLocal> {
     '-XX:TieredStopAtLevel=1',
     `-Djava.library.path=${join(EMULATOR, 'DynamoDBLocal_lib')}`,
   ]
-  const jar = ['-jar', join(EMULATOR, 'DynamoDBLocal.jar'), '-inMemory', '-sharedDb', '-disableTelemetry', '-port', String(port)]
+  const main = ['-cp', join(EMULATOR, 'DynamoDBLocal.jar'), join(import.meta.dirname, 'DynamoDBOnLoopback.java')]
+  const flags = ['-inMemory', '-sharedDb', '-disableTelemetry', '-port', String(port)]
   // It writes a file into its working directory.
   const cwd = mkdtempSync(join(tmpdir(), 'alonce-dynamodb-'))
-  const child: ChildProcess = spawn('java', [...java, ...jar], { cwd, stdio: 'ignore', env: withoutAws(process.env) })
+  const child: ChildProcess = spawn('java', [...java, ...main, ...flags], { cwd, stdio: 'ignore', env: withoutAws(process.env) })
   dieTogether(child)
   // Also if this process is interrupted.
   const kill = (): void => {
@@ -96,20 +98,27 @@ export function withoutAws(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
 }
 
 /**
- * Below the ports that systems give to outgoing connections: one of those could take it while Java starts, and DynamoDB Local would
- * neither come up nor end.
+ * Below the ports that systems give to outgoing connections: one of those could take it while its server starts, or is down.
+ * No other call is given it, in any process, until this process ends: it holds the UDP port of that number.
  */
-export async function freePort(): Promise<number> {
+export async function freePort(draw = (): number => randomInt(20_000, 32_768)): Promise<number> {
   for (;;) {
-    const port = randomInt(20_000, 32_768)
-    const server = createServer().listen(port, '127.0.0.1')
-    const isFree = await once(server, 'listening').then(
-      () => true,
-      () => false,
-    )
-    if (!isFree) continue
-    server.close()
-    await once(server, 'close')
-    return port
+    const port = draw()
+    const claim = createSocket('udp4').bind(port, '127.0.0.1').unref()
+    if ((await listens(claim)) && (await isUnused(port))) return port
+    claim.close()
   }
 }
+
+async function isUnused(port: number): Promise<boolean> {
+  const server = createServer().listen(port, '127.0.0.1')
+  if (!(await listens(server))) return false
+  await once(server.close(), 'close')
+  return true
+}
+
+const listens = (socket: EventEmitter): Promise<boolean> =>
+  once(socket, 'listening').then(
+    () => true,
+    () => false,
+  )

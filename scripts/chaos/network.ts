@@ -1,5 +1,3 @@
-import { randomInt } from 'node:crypto'
-import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 
 /** Whoever does not say that it is a member. */
@@ -45,16 +43,4 @@ export class Network {
     from.on('data', (chunk) => pass(() => to.write(chunk)))
     from.on('close', () => pass(() => to.destroySoon()))
   }
-}
-
-/** Below the ports that the system hands out, so that nobody is given one while its member is down. */
-export async function freePorts(count: number): Promise<number[]> {
-  const ports = new Set<number>()
-  while (ports.size < count) {
-    const port = randomInt(10_000, 32_000)
-    const server = createServer().listen(port, HOST)
-    if (await once(server, 'listening').catch(() => false)) ports.add(port)
-    server.close()
-  }
-  return [...ports]
 }

@@ -3,12 +3,12 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { inspect } from 'node:util'
 import { Violation } from '../../test/simulation/violation.ts'
+import { freePort } from '../dynamodb-local.ts'
 import { buildProgram } from './build.ts'
 import { Cluster } from './cluster.ts'
 import { Crowd } from './crowd.ts'
 import { History } from './history.ts'
 import { Journal } from './journal.ts'
-import { freePorts } from './network.ts'
 import type { Plant } from './plants.ts'
 import { Run } from './run.ts'
 import { recovered, type Stage } from './scene.ts'
@@ -58,7 +58,7 @@ async function prepare({ seed, members, hasProxies, diskMegabytes, plant }: Plan
   console.log(`Seed ${seed}, in ${folder}`)
   const program = await buildProgram(folder, plant?.edits ?? [])
   const journal = join(folder, 'journal.txt')
-  const ports = await freePorts((members + 1) * (hasProxies ? 2 : 1))
+  const ports = await Promise.all(Array.from({ length: (members + 1) * (hasProxies ? 2 : 1) }, () => freePort()))
   const proxyPorts = ports.splice(members + 1)
   const run = new Run(folder, seed)
   const history = new History(new Journal(journal))
