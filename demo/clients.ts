@@ -26,6 +26,8 @@ interface PaymentState {
   /** All final answers, including those that came too late for their client. There must be only one. */
   readonly answers: Set<string>
   unanswered: number
+  /** The deliveries whose outcome the store has accepted. There must be only one. */
+  readonly completedBy: Set<string>
 }
 
 interface ClientDelivery extends Delivery {
@@ -42,7 +44,12 @@ export class Clients {
 
   constructor(options: ClientOptions) {
     this.#options = options
-    this.#states = options.plan.payments.map((planned) => ({ planned, answers: new Set(), unanswered: planned.copies }))
+    this.#states = options.plan.payments.map((planned) => ({
+      planned,
+      answers: new Set(),
+      unanswered: planned.copies,
+      completedBy: new Set(),
+    }))
   }
 
   /** Payments with a client that never got a final answer. */
@@ -53,6 +60,11 @@ export class Clients {
   /** Payments whose clients got different final answers. */
   get contradicted(): string[] {
     return this.#states.filter((state) => state.answers.size > 1).map(idOf)
+  }
+
+  /** Payments that more than one attempt has completed. The provider's journal does not show them: it knows their downstream key. */
+  get repeated(): string[] {
+    return this.#states.filter((state) => state.completedBy.size > 1).map(idOf)
   }
 
   /** @param onAnswered receives the number of payments that are answered */
@@ -73,6 +85,7 @@ export class Clients {
     const delivery = this.#deliveries.get(deliveryId)
     if (!delivery) return
     if (event === 'replayed') delivery.replayed = true
+    if (event === 'completed') delivery.state.completedBy.add(deliveryId)
     if (event === 'took-over') this.#options.counts.takeovers++
     if (event === 'lost' && !delivery.lost) {
       delivery.lost = true

@@ -83,7 +83,7 @@ async function runDemo(args: DemoArguments, mode: OutputMode): Promise<{ readonl
   const settled = await progress.step('Wait until all workers have finished', () => workers.settled(SETTLE_TIMEOUT_MS))
   const accounts = await runAccounts(setup, { progress, faults: scriptedFaults, resources })
 
-  const { unanswered, contradicted } = clients
+  const { unanswered, contradicted, repeated } = clients
   const summary = summarize({
     args,
     plan,
@@ -93,7 +93,7 @@ async function runDemo(args: DemoArguments, mode: OutputMode): Promise<{ readonl
       workers: workers.started,
       counts: run.counts,
       faultsInjected: faults.injected.size,
-      ...{ unanswered, contradicted, settled, accounts },
+      ...{ unanswered, contradicted, repeated, settled, accounts },
     },
   })
   return { summary, report: reportOf(summary, plan.payments, timeline) }

@@ -29,6 +29,8 @@ export interface Summary {
   readonly unanswered: readonly string[]
   /** Payments whose clients got different final answers. */
   readonly contradicted: readonly string[]
+  /** Payments that more than one attempt has completed. */
+  readonly repeated: readonly string[]
   /** Whether all workers had finished before the charges were counted. */
   readonly settled: boolean
   /** Only with `--store dynamodb-local`. */
@@ -42,7 +44,7 @@ export interface AccountsResult {
 
 type Observed = Pick<
   Summary,
-  'durationMs' | 'workers' | 'counts' | 'faultsInjected' | 'unanswered' | 'contradicted' | 'settled' | 'accounts'
+  'durationMs' | 'workers' | 'counts' | 'faultsInjected' | 'unanswered' | 'contradicted' | 'repeated' | 'settled' | 'accounts'
 >
 
 export interface Evidence {
@@ -73,13 +75,14 @@ export function summarize({ args, plan, charges, observed }: Evidence): Summary 
 
 /** Everything that went wrong except double charges, double bookings and wrong settlements, which the report always counts. */
 export function problemsOf(summary: Summary): string[] {
-  const { missing, unwanted, unanswered, contradicted, settled, accounts } = summary
+  const { missing, unwanted, unanswered, contradicted, repeated, settled, accounts } = summary
   return [
     ...list('NEVER BOOKED', accounts?.orders.unbooked ?? []),
     ...list('NEVER CHARGED', missing),
     ...list('charged although the card was declined', unwanted),
     ...list('a client was never answered', unanswered),
     ...list('clients got different answers', contradicted),
+    ...list('COMPLETED TWICE', repeated),
     ...(settled ? [] : ['some workers had not finished before the charges were counted']),
   ]
 }

@@ -25,6 +25,7 @@ function summaryOf(charged: readonly string[], settled = true): Summary {
       faultsInjected: 0,
       unanswered: [],
       contradicted: [],
+      repeated: [],
       settled,
     },
   })
@@ -53,6 +54,10 @@ test('Not clean: a payment was never charged', () => {
 
 test('Not clean: a declined card was charged', () => {
   expect(problemsOf(summaryOf([...CHARGEABLE, 'p12']))).toEqual(['charged although the card was declined: 1 (p12)'])
+})
+
+test('Not clean: two attempts have completed a payment, though the provider has charged it once', () => {
+  expect(problemsOf({ ...summaryOf(CHARGEABLE), repeated: ['p1'] })).toEqual(['COMPLETED TWICE: 1 (p1)'])
 })
 
 test('Not clean: clients got different answers, or none', () => {
