@@ -161,7 +161,7 @@ export interface Signalling {
   readonly signal: LeaseSignal
   /** Known without making the signal. */
   readonly hasEndedEarly?: boolean
-  /** Of an attempt: it may still store its result, or a step's. */
+  /** Of an attempt: it has neither ended nor been stopped, or a step is under way. */
   readonly isAtWork?: boolean
 }
 

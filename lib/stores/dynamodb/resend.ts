@@ -100,7 +100,6 @@ export class RetryingSender {
   async #pause(sending: number, call: Call): Promise<boolean> {
     const { random } = this.#settings.runtime
     const pauseMs = Math.min(MAX_PAUSE_MS, 50 * 2 ** (sending - 1)) * (0.5 + random.fraction() / 2)
-    call.readClock()
     if (pauseMs >= call.remainingMs) return false
     await call.wait(pauseMs)
     return true
@@ -127,12 +126,15 @@ export class RetryingSender {
         })
         sent.then(resolve, reject)
       })
+    } catch (error) {
+      log.call.readClock()
+      throw error
     } finally {
       cancel()
       connections.give()
       const line = connections.sharedAt(log.origin)
       if (line !== connections) this.#client = { transport, connections: line }
-      // After a standstill an answer may be read before the timer that was due.
+      // After a standstill an answer or a reset may be read before the timer that was due.
       if (log.call.at.monotonic > dueMs) log.call.excuseDelay(dueMs)
     }
   }

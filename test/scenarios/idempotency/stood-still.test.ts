@@ -50,6 +50,16 @@ describe.skipIf(dynamodbMissing)('a process that stood still during its first re
     expect(await world.run(calls)).toEqual(['a', 'b', 'c'])
   })
 
+  test('I48 nor where it stood still before a request, which then finds its connection closed', async () => {
+    const { world, actorAtWork } = await stage(dynamodb)
+    const { store, wire } = await actorAtWork()
+    wire.inject('drop-request', 'read')
+    const read = store.read(keyOf('charge', 'k'))
+    read.catch(() => undefined)
+    world.now += 4000
+    expect(await world.run(read)).toBeUndefined()
+  })
+
   test('I48 nor where it stood still between two sendings', async () => {
     const { world, actorAtWork } = await stage(dynamodb)
     const { store, wire } = await actorAtWork()
