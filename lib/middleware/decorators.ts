@@ -43,7 +43,8 @@ type Descriptor<T> = TypedPropertyDescriptor<T>
  */
 export function Locked<A extends Any[] = Any[]>(options: LockOptions<A> & Rejecting): AsyncMethodDecorator<A>
 export function Locked<A extends Any[] = Any[]>(options: LockOptions<A>): SkippingMethodDecorator<A>
-export function Locked(options: LockOptions<Any[]>): AsyncMethodDecorator<Any[]> {
+export function Locked(options: LockOptions<Any[]>, ...more: never[]): AsyncMethodDecorator<Any[]> {
+  refuseBare('Locked', more)
   return decorator('Locked', (method) => makeLocked(method, options))
 }
 
@@ -59,8 +60,15 @@ export function Locked(options: LockOptions<Any[]>): AsyncMethodDecorator<Any[]>
  *   async charge(order: Order): Promise<Receipt> { … }
  * }
  */
-export function Idempotent<A extends Any[] = Any[]>(options: IdempotencyOptions<A>): AsyncMethodDecorator<A> {
-  return decorator('Idempotent', (method) => makeIdempotent(method, options as IdempotencyOptions<Any[]>))
+export function Idempotent<A extends Any[] = Any[]>(options: IdempotencyOptions<A>): AsyncMethodDecorator<A>
+export function Idempotent(options: IdempotencyOptions<Any[]>, ...more: never[]): AsyncMethodDecorator<Any[]> {
+  refuseBare('Idempotent', more)
+  return decorator('Idempotent', (method) => makeIdempotent(method, options))
+}
+
+/** Without parentheses it is called as the decorator itself. The legacy standard would leave the method unprotected, without a word. */
+function refuseBare(name: string, more: readonly unknown[]): void {
+  if (more.length > 0) throw configInvalid(name, `takes its options and nothing else: write @${name}({ store, key, … }).`)
 }
 
 type Method = (this: unknown, ...args: Any[]) => Promise<Any>

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { acquireLock, makeLocked, tryAcquireLock, withLock } from '../../lib/index.ts'
+import { acquireLock, makeIdempotent, makeLocked, tryAcquireLock, withLock } from '../../lib/index.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { World } from '../support/world.ts'
 
@@ -8,6 +8,14 @@ const store = memoryStore({ runtime: new World().client() })
 /** As a program without types would call it. */
 type Untyped = (options: unknown, fn?: unknown) => Promise<unknown>
 const run = async (options: unknown): Promise<unknown> => (withLock as Untyped)(options, () => 'ran')
+
+test('a Node that is too old is refused before a record is taken', ({ onTestFinished }) => {
+  const { withResolvers } = Promise
+  onTestFinished(() => void Object.assign(Promise, { withResolvers }))
+  Object.assign(Promise, { withResolvers: undefined })
+  expect(() => makeLocked(async () => 'ran', { store, key: () => 'k' })).toThrow('Node 22.13')
+  expect(() => makeIdempotent(async () => 'ran', { store, operation: 'pay', key: () => 'k' })).toThrow('Node 22.13')
+})
 
 describe('a wrong option is named by CONFIG_INVALID', () => {
   const { execute, read, now } = store

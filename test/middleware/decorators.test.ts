@@ -29,6 +29,16 @@ const printed = {
   length: 2,
 }
 
+test.each([Idempotent, Locked].map((bare) => ({ name: bare.name, bare })))(
+  '$name without its parentheses is refused: the legacy standard would leave the method as it is',
+  ({ bare }) => {
+    const descriptor = { value: async () => 'charged' }
+    expect(() => Reflect.apply(bare, undefined, [{}, 'charge', descriptor])).toThrow(
+      expect.objectContaining({ code: 'CONFIG_INVALID', message: expect.stringContaining(`@${bare.name}({`) }),
+    )
+  },
+)
+
 const standards = [
   { standard: 'TC39', experimentalDecorators: false },
   { standard: 'legacy', experimentalDecorators: true },

@@ -1,3 +1,4 @@
+import { isUint8Array } from 'node:util/types'
 import { type TransactWriteItem, TransactWriteItemsCommand } from '@aws-sdk/client-dynamodb'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Reply } from '../../records/command.ts'
@@ -196,7 +197,10 @@ function sizeOf(values: Item): number {
 function sizeOfValue(value: Item[string]): number {
   const { S, N, B, SS, NS, BS, L, M } = value as Partial<Sized>
   const texts = [S, N, ...(SS ?? []), ...(NS ?? [])].reduce((sum, text) => sum + Buffer.byteLength(text ?? ''), 0)
-  const bytes = [B, ...(BS ?? [])].reduce((sum, part) => sum + (part?.byteLength ?? 0), 0)
+  const parts = B ? [B] : (BS ?? [])
+  // `marshall` lets each typed array pass, and the SDK fails on it only when it sends.
+  if (!parts.every(isUint8Array)) throw configInvalid('items', 'must hold bytes as a Uint8Array or a Buffer.')
+  const bytes = parts.reduce((sum, part) => sum + part.byteLength, 0)
   const nested = (L ?? []).reduce((sum, member) => sum + 1 + sizeOfValue(member), 0)
   return 1 + texts + bytes + nested + (M ? 3 + sizeOf(M) : 0)
 }

@@ -499,6 +499,11 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       /no type for, in "Item"/,
     ],
     [
+      'numbers in a typed array, which the SDK takes and then fails to send',
+      (TableName) => [{ Put: { TableName, Item: { pk: 'x', sk: 'x', deep: [{ vector: new Float64Array(2) }] } } }],
+      /Uint8Array/,
+    ],
+    [
       'a misspelt condition, which the SDK would drop',
       (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' }, ConditionExpresion: 'attribute_exists(secret)' } }],
       /"ConditionExpresion" in item 0/,
