@@ -36,6 +36,8 @@ async function read(store: Store, { key }: OnceBegin, options: SendOptions): Pro
     const record = await store.read(key, options)
     return record?.kind === 'once' ? record : undefined
   } catch (cause) {
+    // The parts of an expired result may be deleted before its head. The begin tells that from damage.
+    if (isAlonceError(cause, 'RECORD_UNREADABLE')) return undefined
     if (!isAlonceError(cause, 'STORE_UNAVAILABLE')) throw cause
     // With its `key`, which tells a busy record from an outage.
     throw new AlonceError('STORE_UNAVAILABLE', cause.message, {

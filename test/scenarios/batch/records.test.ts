@@ -1,5 +1,5 @@
 import { Readable } from 'node:stream'
-import { currentOperation, makeIdempotent, makeLocked, tryAcquireLock } from 'alonce'
+import { AlonceError, currentOperation, makeIdempotent, makeLocked, tryAcquireLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import type { SQSRecord } from 'aws-lambda'
 import { describe, expect, test, vi } from 'vitest'
@@ -113,6 +113,13 @@ describe.each(backends)('records of a batch on $name', (backend) => {
     expect(await s.deliver(consumer, [message('o1')])).toEqual([])
     expect(await s.deliver(consumer, [message('o1', { receiveCount: 2 })])).toEqual([])
     expect(await s.deliver(consumer, [message('o1')])).toEqual([])
+    expect(s.ran).toEqual(['o1'])
+  })
+
+  test('I24 a redelivered message runs where its expired record can’t be read, as when DynamoDB has deleted a part first', async () => {
+    const s = await open(backend)
+    vi.spyOn(s.app.store, 'read').mockRejectedValueOnce(new AlonceError('RECORD_UNREADABLE', '0 of 1 parts'))
+    expect(await s.deliver(s.consumer(failing()), [message('o1', { receiveCount: 2 })])).toEqual([])
     expect(s.ran).toEqual(['o1'])
   })
 
