@@ -21,7 +21,12 @@ export type Settled =
 
 export type SettlementHandler = (event: ScheduledEvent, context: Context) => Promise<Settled>
 
-/** Sums up each merchant's orders of the day before. Runs do not overlap, and a late run can't overwrite a later one. */
+/**
+ * Sums up each merchant's orders of the day before. Runs do not overlap, and a late run can't overwrite a later one.
+ *
+ * An order that is booked after its day's run, from a backlog or a dead-letter queue, is missing in the sum until you invoke this again
+ * with `{ "time": … }` of the day after the order's.
+ */
 export function settlementHandler({ store, documents, tableName, ...alonce }: SettlementOptions): SettlementHandler {
   const settle = async (event: ScheduledEvent, _context: Context): Promise<Settled> => {
     const day = dayBefore(event.time)

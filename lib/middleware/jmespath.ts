@@ -39,7 +39,7 @@ const copiesOf = (args: readonly unknown[]): never => args.map((arg) => (Array.i
  * @example
  * makeIdempotent(charge, { store, operation: 'charge', key: jmespath('powertools_json(body).paymentId') })
  */
-export function jmespath(expression: string): (event: unknown) => KeyPart {
+export function jmespath(expression: string): (event: unknown) => Exclude<KeyPart, bigint> {
   const customFunctions = new Functions()
   const find = (event: unknown): unknown => search(expression, event as Searched, { customFunctions })
   checkExpression(expression, find)
@@ -49,7 +49,7 @@ export function jmespath(expression: string): (event: unknown) => KeyPart {
       const isLossy = expression.includes('powertools_base64') && JSON.stringify(found)?.includes(UNDECODED)
       if (isLossy)
         throw new AlonceError('KEY_INVALID', `"${expression}" has found bytes that are no UTF-8. Leave them in Base64.`)
-      return found as KeyPart
+      return found as Exclude<KeyPart, bigint>
     } catch (error) {
       throw unusable(expression, error)
     }

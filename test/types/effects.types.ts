@@ -25,6 +25,7 @@ export const byExpression = makeIdempotent(async (_event: { body: string }) => 1
   store,
   operation: 'x',
   key: jmespath('powertools_json(body).id'),
+  fingerprint: jmespath('powertools_json(body).cents'),
 })
 
 // @ts-expect-error a write names its table

@@ -81,7 +81,10 @@ export function get({ host, port, secret, tls }: Endpoint, path: string, more: R
 /** Why the request was not served. An `AlonceError` if another try can't help. */
 export function refusalOf({ name }: Endpoint, { statusCode = 0 }: IncomingMessage): Error {
   if (statusCode === 401)
-    return new AlonceError('STORE_DENIED', `${name} demands a secret, and ours is missing or wrong: raft://:SECRET@host:7420.`)
+    return new AlonceError(
+      'STORE_DENIED',
+      `${name} demands a secret, and ours is missing or wrong: raft://:SECRET@host:7420. Backups and changes of members take the members’ secret.`,
+    )
   if (statusCode === 403)
     return new AlonceError('STORE_DENIED', `${name} has no secret, so it serves only those who call it localhost or 127.0.0.1.`)
   if (statusCode === 426)
