@@ -188,6 +188,21 @@ describe.skipIf(dynamodbMissing)('the wall clock is set forward between two call
     expect(await acquire(b, 'B again')).toMatchObject({ outcome: 'acquired', tookOver: true })
   })
 
+  test('L3 also where both clocks went on, and its first answer lay in the socket meanwhile', async () => {
+    const { world, process } = await stage()
+    const [dead, b] = [process(), process()]
+    await granted(dead, 'A')
+    const held = b.wire.hold('read')
+    const warmUp = b.store.read(lock)
+    await held.arrived
+    world.now += 56_000
+    b.server.dateOffsetMs = -56_000
+    held.letGo()
+    await warmUp
+    b.server.dateOffsetMs = 0
+    expect(await acquire(b, 'B')).toMatchObject({ outcome: 'acquired', tookOver: true })
+  })
+
   test('L3 a change of less than a minute does not make the next lease longer either', async () => {
     const { world, process } = await stage()
     const a = process()
