@@ -139,12 +139,12 @@ export class Attempt {
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const transacted = await this.#afterTransaction()
-    const timing = this.claim.startTiming()
     const isFailure = policy === 'retry' || policy === 'hold'
     if (transacted) {
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
       if (transacted.outcome !== 'completed') return isFailure ? value : this.#successorsOutcome()
       if (!transacted.within) return transacted.value
+      const timing = this.claim.startTiming()
       const ending = await transacted.within.ending()
       if (typeof ending === 'object') return this.#refuse(ending)
       if (ending === 'committed') {
@@ -159,6 +159,8 @@ export class Attempt {
       return value
     }
     const result = policy === 'unstorable' ? 'RESULT_NOT_SERIALIZABLE' : await this.#encoded(value)
+    // Only now: the time that encoding takes is not the store's.
+    const timing = this.claim.startTiming()
     const outcome = typeof result === 'string' ? await this.#unstorable(result, timing) : await this.#store(result, timing)
     if (outcome === 'uncertain' && !(await this.#wasReplaced())) return value
     return outcome === 'lost' || outcome === 'uncertain' ? this.#successorsOutcome() : value

@@ -159,9 +159,10 @@ export class Checkpoints {
   async #save(name: string, value: unknown): Promise<string | undefined> {
     const { call, lease } = this.#claim
     const { plan } = call
-    const timing = { ...this.#claim.startTiming(), patienceMs: this.#sparedMs() }
+    let timing: Timing | undefined
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
+      timing = { ...this.#claim.startTiming(), patienceMs: this.#sparedMs() }
       const stored = await this.#send(name, text, timing)
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
@@ -171,7 +172,7 @@ export class Checkpoints {
       if (isUnstorable(error)) await this.#saveInstead(name, NO_VALUE)
       if (error instanceof InvariantError || lease.end) throw error
       this.#sendOn(name)
-      this.#report('checkpoint-failed', timing, error)
+      this.#report('checkpoint-failed', timing ?? this.#claim.startTiming(), error)
       return undefined
     }
   }

@@ -5,6 +5,8 @@ import { readClock } from './server-clock.ts'
 
 /** Those in front have sent their requests in vain by then: the store is away. */
 const MAX_LINE_MS = 10_000
+/** A timer that comes later than this was held up by the process itself. The answer may be there already. */
+export const HELD_UP_MS = 100
 
 /** One call of the store: its time, and whether something of it may have been applied already. */
 export class Call {
@@ -14,6 +16,7 @@ export class Call {
   #deadlineMs: number
   /** Requests that are under way together are late by the same delay. */
   #excusedUntilMs = 0
+  #wasHeldUp = false
   readonly #options: SendOptions
   /** The clocks as they were last read: when the call began, at each answer and after each pause. */
   at: ClockReading
@@ -68,6 +71,19 @@ export class Call {
     const now = this.readClock().monotonic
     this.extend(Math.max(0, now - Math.max(dueMs, this.#excusedUntilMs)))
     this.#excusedUntilMs = now
+  }
+
+  /**
+   * The same for a request that was given `ms`. It may have left only after the standstill, so the first one gives back all of that time.
+   *
+   * @returns whether the process stood still
+   */
+  excuseRequest(dueMs: number, ms: number): boolean {
+    this.excuseDelay(dueMs)
+    const isHeldUp = this.at.monotonic - dueMs > HELD_UP_MS
+    if (isHeldUp && !this.#wasHeldUp) this.extend(ms)
+    this.#wasHeldUp ||= isHeldUp
+    return isHeldUp
   }
 
   /** Large values go out, or have arrived. */

@@ -552,8 +552,8 @@ const bugs = {
     },
     {
       name: 'a checkpoint that can’t be stored fails the attempt',
-      find: "      this.#report('checkpoint-failed', timing, error)\n      return undefined",
-      replace: "      this.#report('checkpoint-failed', timing, error)\n      throw error",
+      find: "      this.#report('checkpoint-failed', timing ?? this.#claim.startTiming(), error)\n      return undefined",
+      replace: "      this.#report('checkpoint-failed', timing ?? this.#claim.startTiming(), error)\n      throw error",
     },
   ],
   'idempotency/once.ts': [

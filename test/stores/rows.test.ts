@@ -22,7 +22,7 @@ const acquire = (owner: string, more: Partial<LockAcquire> = {}): LockAcquire =>
 })
 
 /** A store that knows the time, on rows whose requests are counted and may be replaced. */
-async function setUp(replaced: (rows: MemoryRows) => Partial<Rows> = () => ({})) {
+async function setUp(replaced: (rows: MemoryRows) => Partial<Rows> = () => ({}), options = {}) {
   const world = new World()
   const rows = new MemoryRows(() => world.now)
   const sent: string[] = []
@@ -39,7 +39,7 @@ async function setUp(replaced: (rows: MemoryRows) => Partial<Rows> = () => ({}))
       return other.swap ? other.swap(...given) : rows.swap(...given)
     },
   }
-  const store = rowStore(wired, { runtime: world.client() })
+  const store = rowStore(wired, { ...options, runtime: world.client() })
   await world.run(store.read(lockKey('first')))
   sent.length = 0
   return { world, rows, store, sent }
@@ -143,6 +143,22 @@ test('time in which the process stood still says nothing about the database', as
   process.thaw()
   expect((await world.run(acquired)).outcome).toBe('acquired')
   expect(rows.peek(key)).toBeDefined()
+})
+
+test('I48 nor where one request may take all of a call’s time, and leaves only after the standstill', async () => {
+  const oneRequest = { requestTimeoutMs: 3000, totalTimeoutMs: 3000 }
+  const { world, store } = await setUp(
+    (real) => ({
+      swap: (...given) =>
+        sleep(store.runtime.timer, 10).then(() => sleep(store.runtime.timer, 10).then(() => real.swap(...given))),
+    }),
+    oneRequest,
+  )
+  const acquired = store.execute(acquire('A', { leaseMs: 60_000 }))
+  acquired.catch(() => undefined)
+  await world.settle()
+  world.now += 11_000
+  expect((await world.run(acquired)).outcome).toBe('acquired')
 })
 
 test('a command ends within the time of its caller, though the database is away', async () => {

@@ -120,7 +120,7 @@ export class RetryingSender {
           reject(new TimedOut(`DynamoDB did not answer within ${Math.ceil(timeoutMs)} ms`))
         }
         cancel = this.#settings.runtime.timer.after(timeoutMs, () => {
-          log.call.excuseDelay(dueMs)
+          log.call.excuseRequest(dueMs, timeoutMs)
           // When the process has stood still, the reply may lie in the socket, and sockets are read between two rounds of timers.
           cancel = this.#settings.runtime.timer.after(0, giveUp)
         })
@@ -135,7 +135,7 @@ export class RetryingSender {
       const line = connections.sharedAt(log.origin)
       if (line !== connections) this.#client = { transport, connections: line }
       // After a standstill an answer or a reset may be read before the timer that was due.
-      if (log.call.at.monotonic > dueMs) log.call.excuseDelay(dueMs)
+      if (log.call.at.monotonic > dueMs) log.call.excuseRequest(dueMs, timeoutMs)
     }
   }
 }

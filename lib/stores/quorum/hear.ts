@@ -1,6 +1,6 @@
 import { AlonceError, isAlonceError } from '../../errors.ts'
 import type { Runtime } from '../../runtime.ts'
-import { HELD_UP_MS } from '../rows/rows.ts'
+import { HELD_UP_MS } from '../call.ts'
 
 export interface Question<A> {
   readonly majority: number

@@ -16,8 +16,6 @@ export interface Server extends CallSettings {
 /** Short, so that a call finds a server that has restarted. */
 const FAILURE_MS = [25, 400] as const
 const MIN_PAUSE_MS = 5
-/** A timer that comes later than this was held up by the process itself. The answer may be there already. */
-const HELD_UP_MS = 100
 
 /**
  * Calls that have little time left tell a silence only together. If each ended the connection by itself, a busy process would never get
@@ -95,9 +93,9 @@ export class ServerCall extends Call {
       const dueMs = this.at.monotonic + ms
       const { downloadedBytes = 0 } = link
       cancel = this.runtime.timer.after(ms, () => {
-        this.excuseDelay(dueMs)
+        const isHeldUp = this.excuseRequest(dueMs, ms)
         this.#excuseDownload(downloadedBytes)
-        if (!isExcused && this.at.monotonic - dueMs > HELD_UP_MS) wait(link.heard, true)
+        if (isHeldUp && !isExcused) wait(link.heard, true)
         else if (link.heard !== heard && this.remainingMs > 0) wait(link.heard, false)
         else onTimeout(link.heard === heard && silence.isTooLong(heard, { fromMs: dueMs - ms, forMs: ms }, silenceMs))
       })

@@ -2,11 +2,11 @@ import { AlonceError, isAlonceError } from '../../errors.ts'
 import type { SendOptions } from '../../records/command.ts'
 import type { Moment } from '../../records/time.ts'
 import type { Runtime } from '../../runtime.ts'
-import { Call } from '../call.ts'
+import { Call, HELD_UP_MS } from '../call.ts'
 import type { ServerClock } from '../server-clock.ts'
 import type { Activity } from './activity.ts'
 import { type Backlog, type Entry, PROBE_MS, type Rank, type Request } from './backlog.ts'
-import { HELD_UP_MS, LARGE_BODY, MIN_CHARS_PER_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
+import { LARGE_BODY, MIN_CHARS_PER_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
 
 export interface Connection {
   readonly rows: Rows
@@ -240,8 +240,7 @@ export class RowsCall {
         const ms = this.#patienceMs
         const dueMs = this.#call.at.monotonic + ms
         cancel = runtime.timer.after(ms, () => {
-          this.#call.excuseDelay(dueMs)
-          if (!isExcused && this.#call.at.monotonic - dueMs > HELD_UP_MS) return wait(true)
+          if (this.#call.excuseRequest(dueMs, ms) && !isExcused) return wait(true)
           backlog.giveUp(entry, this.#call.at.monotonic)
           reject(unanswered(rows.name, new Error('The answer took too long'), true))
         })

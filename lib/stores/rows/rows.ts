@@ -121,9 +121,6 @@ export interface ListedRows {
  */
 export const MAX_LATE_MS = 3_600_000
 
-/** A timer that comes later than this was held up by the process itself. The answer may be there already. */
-export const HELD_UP_MS = 100
-
 /** For adapters. `maybeApplied`: whether the swap may have been applied. */
 export const unanswered = (name: string, cause: unknown, maybeApplied: boolean): AlonceError =>
   new AlonceError('STORE_UNAVAILABLE', `${name} did not serve the request. Try again later.`, { cause, maybeApplied })

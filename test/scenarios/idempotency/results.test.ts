@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { runInNewContext } from 'node:vm'
 import { AlonceError, type Codec, makeIdempotent, withIdempotency } from 'alonce'
 import { describe, expect, test, vi } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, outcome, type Stage, stage } from './stage.ts'
 
@@ -169,6 +170,19 @@ describe.each(backends)('results on $name', (backend) => {
     const { first, second, runs } = await twice(s, () => 1n, { onUnstorable: 'retry' })
     expect([first, second]).toEqual([{ value: 1n }, { value: 1n }])
     expect(runs).toBe(2)
+  })
+
+  test('I11 the time that a codec takes is not the store’s: on Lambda, a result and a step are stored after 11 s of it', async () => {
+    const s = await stage(backend)
+    const { store, onEvent, named } = s.actor()
+    const codec: Codec = {
+      id: 'slow',
+      encode: (value) => sleep(store.runtime.timer, 11_000).then(() => Buffer.from(JSON.stringify(value))),
+      decode: (bytes) => JSON.parse(Buffer.from(bytes).toString()),
+    }
+    const options = { store, onEvent, operation: 'pay', key: 'k', codec, context: s.lambda(300_000) }
+    await s.world.run(withIdempotency(options, ({ checkpoint }) => checkpoint('charge', () => 'paid')))
+    expect([...named('checkpointed'), ...named('completed')]).toMatchObject([{ requests: 1 }, { requests: 1 }])
   })
 
   test('I25 a codec of the user’s own keeps what JSON can’t', async () => {

@@ -227,7 +227,7 @@ test('I48 on real sockets: one request finds out that six connections are dead',
 function standStill(): void {
   const stall = (): void => {
     const since = performance.now()
-    while (performance.now() - since < 2000);
+    while (performance.now() - since < 2100);
   }
   const onSent = (): void => {
     unsubscribe('http.client.request.start', onSent)
@@ -247,7 +247,7 @@ describe('a process that has stood still', () => {
     expect(requests).toBe(1)
   })
 
-  test('has time for another request when no answer has arrived', async () => {
+  test.each([1000, 1900])('has time for another request when no answer has arrived in %i ms', async (requestTimeoutMs) => {
     let served = 0
     const server = createServer((request, response) => {
       request.resume()
@@ -256,7 +256,7 @@ describe('a process that has stood still', () => {
     await once(server.listen(0, '127.0.0.1'), 'listening')
     const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
     const clientConfig = { region: 'eu-central-1', endpoint, credentials }
-    const store = dynamodbStore({ tableName: 'alonce', clientConfig, totalTimeoutMs: 1900 })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, requestTimeoutMs, totalTimeoutMs: 1900 })
     standStill()
     expect(await store.read(lockKey('a'))).toBeUndefined()
     expect(served).toBe(2)
