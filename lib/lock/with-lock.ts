@@ -55,7 +55,8 @@ export type Entered =
 /** The batch of a queue or a stream is never skipped: Lambda would take that for success, and its messages would be lost. */
 export function settingsFor<A extends readonly unknown[]>(event: unknown, settings: LockSettings<A>): LockSettings<A> {
   if (settings.onHeld === 'reject') return settings
-  const source = readable(() => (event as { Records?: { eventSource?: string }[] }).Records?.[0]?.eventSource)
+  // A pipe of EventBridge gives the bare list.
+  const source = readable(() => (Object(event).Records ?? event)[0].eventSource)
   return /^aws:(sqs|kinesis|dynamodb)$/.test(source ?? '') ? { ...settings, onHeld: 'reject' } : settings
 }
 

@@ -32,14 +32,14 @@ const copiesOf = (args: readonly unknown[]): never => args.map((arg) => (Array.i
  * A key function from a JMESPath expression over the first argument: the event, or a batch's record. Powertools' functions
  * `powertools_json`, `powertools_base64` and `powertools_base64_gzip` are there. Whatever is missing is a missing key, in a
  * list or an object too: `[tenant, id]` of an event without a tenant is no key that two tenants could share. So is what those
- * functions can't decode.
+ * functions can't decode. It is not for a `fingerprint`: there, all payloads in which it finds nothing would count as one.
  *
  * @throws AlonceError `CONFIG_INVALID` at once, for what is no expression
  *
  * @example
  * makeIdempotent(charge, { store, operation: 'charge', key: jmespath('powertools_json(body).paymentId') })
  */
-export function jmespath(expression: string): (event: unknown) => Exclude<KeyPart, bigint> {
+export function jmespath(expression: string): (event: unknown) => KeyPart {
   const customFunctions = new Functions()
   const find = (event: unknown): unknown => search(expression, event as Searched, { customFunctions })
   checkExpression(expression, find)
@@ -49,7 +49,7 @@ export function jmespath(expression: string): (event: unknown) => Exclude<KeyPar
       const isLossy = expression.includes('powertools_base64') && JSON.stringify(found)?.includes(UNDECODED)
       if (isLossy)
         throw new AlonceError('KEY_INVALID', `"${expression}" has found bytes that are no UTF-8. Leave them in Base64.`)
-      return found as Exclude<KeyPart, bigint>
+      return found as KeyPart
     } catch (error) {
       throw unusable(expression, error)
     }

@@ -38,7 +38,8 @@ describe.skipIf(dynamodbMissing)('README.md: requests', () => {
     ['a result over half a kilobyte', true, 600, 3, 2],
   ])('%s', async (_what, atWork, bytes, first, again) => {
     expect(page).toContain('| the first call of an operation | 2 |\n| a repetition | 1 |')
-    expect(page).toContain('Add one for the first call of a process, and one for a result over half a kilobyte.')
+    expect(page).toContain('Add a read for the first call of a process,')
+    expect(page).toContain('Add a request for a result over half a kilobyte.')
     const { world, shared, client } = await stage()
     const { store, wire } = atWork ? await shared.connectAtWork(client) : shared.connect(client)
     const call = () => withIdempotency({ store, operation: 'o', key: 'k' }, () => 'x'.repeat(bytes))

@@ -25,6 +25,7 @@ export const byExpression = makeIdempotent(async (_event: { body: string }) => 1
   store,
   operation: 'x',
   key: jmespath('powertools_json(body).id'),
+  // @ts-expect-error what an expression misses is null: as a fingerprint it would take all payloads for one
   fingerprint: jmespath('powertools_json(body).cents'),
 })
 

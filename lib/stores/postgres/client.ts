@@ -1,5 +1,4 @@
 import { isProxy } from 'node:util/types'
-import { hasMethod } from '../../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
 import { refusedRow, transactionOpen, unanswered } from '../rows/rows.ts'
 
@@ -98,7 +97,7 @@ export function askOf(client: PostgresClient): Ask {
       'is of "postgres" 3, whose pool may run a statement in somebody else’s transaction. Update it to 4, or use openStore(url), which has a pool of its own.',
     )
   if (isPool(client)) return (text, values) => askPool(client, text, values)
-  if (!('unsafe' in client || hasMethod(client, 'query')))
+  if (!('unsafe' in client || typeof client.query === 'function'))
     throw configInvalid('client', 'is a proxy that hides what it stands for. Give the store the sql of "postgres" itself.')
   // Of `postgres`, only one with `max: 1` lets others into a transaction.
   return 'unsafe' in client ? ask : (text, values) => askSingle(client, text, values)

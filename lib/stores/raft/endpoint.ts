@@ -83,7 +83,7 @@ export function refusalOf({ name }: Endpoint, { statusCode = 0 }: IncomingMessag
   if (statusCode === 401)
     return new AlonceError(
       'STORE_DENIED',
-      `${name} demands a secret, and ours is missing or wrong: raft://:SECRET@host:7420. Backups and changes of members take the members’ secret.`,
+      `${name} demands a secret, and ours is missing or wrong. It is the password in the URL. Backups and changes of members take the members’ secret.`,
     )
   if (statusCode === 403)
     return new AlonceError('STORE_DENIED', `${name} has no secret, so it serves only those who call it localhost or 127.0.0.1.`)

@@ -181,6 +181,11 @@ test('I11 a code of Prisma is no word of the server: the write may have been app
   await expect(Promise.all(insert(postgresRows({ client: { query } }), 'a'))).rejects.toMatchObject({ maybeApplied: true })
 })
 
+test('a client may be a function that has a query, as that of @vercel/postgres is', async () => {
+  const client = Object.assign(() => undefined, { query: () => Promise.reject(new Error('reached')) })
+  await expect(postgresRows({ client }).load('a')).rejects.toMatchObject({ cause: { message: 'reached' } })
+})
+
 test('a lazy proxy of postgres, which has no members until they are read, is refused: it would count as an outage', () => {
   const client = new Proxy({} as postgres.Sql, { get: (_, name) => (name === 'unsafe' ? async () => [] : undefined) })
   expect(() => postgresRows({ client })).toThrow('itself')
