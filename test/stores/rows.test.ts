@@ -161,6 +161,17 @@ test('I48 nor where one request may take all of a call’s time, and leaves only
   expect((await world.run(acquired)).outcome).toBe('acquired')
 })
 
+test('I48 nor for a call that waited for its turn at a row meanwhile', async () => {
+  const { world, store } = await setUp((real) => ({
+    swap: (...given) => sleep(store.runtime.timer, 10).then(() => real.swap(...given)),
+  }))
+  const both = Promise.all(['A', 'B'].map((owner) => store.execute(acquire(owner))))
+  both.catch(() => undefined)
+  await world.settle()
+  world.now += 3500
+  expect((await world.run(both)).map(({ outcome }) => outcome).sort()).toEqual(['acquired', 'held'])
+})
+
 test('a command ends within the time of its caller, though the database is away', async () => {
   const { world, store } = await setUp(() => ({
     swap: async () => {

@@ -7,6 +7,7 @@ import type { ServerClock } from '../server-clock.ts'
 import type { Activity } from './activity.ts'
 import { type Backlog, type Entry, PROBE_MS, type Rank, type Request } from './backlog.ts'
 import { LARGE_BODY, MIN_CHARS_PER_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
+import { MAX_TURN_MS } from './turns.ts'
 
 export interface Connection {
   readonly rows: Rows
@@ -69,9 +70,9 @@ export class RowsCall {
     this.#firstSentAtMs = options.firstSentAtMs
   }
 
-  /** Time has passed in which nothing was sent. */
+  /** It has waited for its turn at the row. For longer than that takes, the process stood still. */
   goOn(): this {
-    this.#call.readClock()
+    this.#call.excuseDelay(this.#call.at.monotonic + MAX_TURN_MS)
     return this
   }
 

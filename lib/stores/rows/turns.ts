@@ -1,7 +1,7 @@
 import type { Timer } from '../../runtime.ts'
 
 /** A request that hangs must not hold up the others. Longer than a hundred requests in a row take. */
-const MAX_WAIT_MS = 250
+export const MAX_TURN_MS = 250
 
 /**
  * The callers of one process that want to change the same row take turns: all at once, all but one would be refused and try again. Nothing
@@ -35,7 +35,7 @@ export class Turns {
   /** Resolves when that turn has ended, however it did, or has taken too long. */
   #after(before: Promise<unknown>): Promise<void> {
     return new Promise((resolve) => {
-      const cancel = this.#timer.after(MAX_WAIT_MS, resolve)
+      const cancel = this.#timer.after(MAX_TURN_MS, resolve)
       const next = (): void => {
         cancel()
         resolve()
