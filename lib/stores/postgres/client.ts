@@ -197,8 +197,15 @@ export const notInTransaction = (): AlonceError =>
     'must be the client of an open transaction: what you wrote outside of one stays. Take the one on which you have sent BEGIN, or what begin() or transaction() hands you; not the pool.',
   )
 
+const isOldBun = (): boolean => (process.versions['bun']?.localeCompare('1.4.5', 'en', { numeric: true }) ?? 0) < 0
+
 function askAny(client: PostgresClient, option: string): Ask {
   const either: Partial<QueryClient & UnsafeClient> = Object(client)
+  if ('beginDistributed' in either && isOldBun())
+    throw configInvalid(
+      option,
+      'is a Bun.SQL that may run a statement in somebody else’s transaction. Take Bun 1.4.5 or later, or "pg".',
+    )
   // First: Neon's client has an `unsafe` too, which sends nothing.
   if (typeof either.query === 'function') return async (text, values) => rowsIn(await (client as QueryClient).query(text, values))
   if (typeof either.unsafe === 'function')

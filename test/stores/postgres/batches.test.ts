@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto'
 import pg from 'pg'
 import postgres from 'postgres'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { askOf, askWithin } from '../../../lib/stores/postgres/client.ts'
 import { postgresRows, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import type { NextRow, Rows } from '../../../lib/stores/rows/rows.ts'
 import { EVER } from '../../support/memory-rows.ts'
@@ -184,6 +185,21 @@ test('I11 a code of Prisma is no word of the server: the write may have been app
 test('a client may be a function that has a query, as that of @vercel/postgres is', async () => {
   const client = Object.assign(() => undefined, { query: () => Promise.reject(new Error('reached')) })
   await expect(postgresRows({ client }).load('a')).rejects.toMatchObject({ cause: { message: 'reached' } })
+})
+
+test.for([
+  ['1.3.14', false],
+  ['1.4.3', false],
+  ['1.4.5', true],
+  ['1.10.0', true],
+] as const)('Bun.SQL of Bun %s is taken: %s. Older pools put a statement into another’s transaction', ([bun, isTaken]) => {
+  Object.assign(process.versions, { bun })
+  onTestFinished(() => void Reflect.deleteProperty(process.versions, 'bun'))
+  const client = { unsafe: async () => [], beginDistributed: () => undefined }
+  for (const use of [askOf, askWithin]) {
+    if (isTaken) expect(() => use(client)).not.toThrow()
+    else expect(() => use(client)).toThrow('Bun 1.4.5')
+  }
 })
 
 test('a lazy proxy of postgres, which has no members until they are read, is refused: it would count as an outage', () => {
