@@ -75,7 +75,8 @@ function checkExpression(expression: unknown, find: (event: unknown) => unknown)
 function unusable(expression: string, error: unknown): unknown {
   if (error instanceof JMESPathTypeError) {
     const message = `The event has no key: "${expression}" found a value of another type, or none, where a function needs one.`
-    return new AlonceError('KEY_MISSING', message, { cause: error })
+    // Without its cause, which holds the value.
+    return new AlonceError('KEY_MISSING', message)
   }
   // A part that the trial at construction did not come to.
   return error instanceof JMESPathError ? configInvalid('expression', `can't be evaluated. ${error.message}`) : error

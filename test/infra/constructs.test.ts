@@ -86,6 +86,16 @@ describe('AlonceTable', () => {
     })
   })
 
+  test('a second table does not take the variable of the first: the function’s records would move to an empty table', () => {
+    const { stack, table } = tableWith()
+    const fn = { grantPrincipal: roleIn(stack), addEnvironment: () => undefined }
+    const other = new AlonceTable(stack, 'Other')
+    table.protect(fn)
+    table.protect(fn)
+    expect(() => other.protect(fn)).toThrow(/"variable" is ALONCE_TABLE/)
+    other.protect(fn, { variable: 'LOCKS' })
+  })
+
   test('protect sets the variable and grants the permissions', () => {
     const { stack, table, template } = tableWith()
     const variables = new Map<string, unknown>()

@@ -1,3 +1,4 @@
+import { inspect } from 'node:util'
 import { gzipSync } from 'node:zlib'
 import { withIdempotency } from 'alonce'
 import { jmespath } from 'alonce/jmespath'
@@ -8,6 +9,14 @@ import { memoryStore } from '../../lib/stores/memory.ts'
 const body = JSON.stringify({ paymentId: 'p1', tenant: 't1', amount: 0 })
 
 describe('a JMESPath key', () => {
+  test('its error does not show the value that it has met', async () => {
+    const error = await Promise.resolve({ body: { card: '4242' } })
+      .then(jmespath('powertools_json(body).id'))
+      .catch((thrown) => thrown)
+    expect(error).toMatchObject({ code: 'KEY_MISSING' })
+    expect(inspect(error, { depth: 9 })).not.toContain('4242')
+  })
+
   test.each<[string, unknown, unknown]>([
     ['paymentId', { paymentId: 'p1' }, 'p1'],
     ['detail.id', { detail: { id: 7 } }, 7],
