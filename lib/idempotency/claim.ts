@@ -4,7 +4,7 @@ import { type AlonceEvent, emit, type OnceEventName } from '../events.ts'
 import { comesOfAbort } from '../lease/ended.ts'
 import type { TimeLimit } from '../lease/invocation.ts'
 import { type Grant, Lease, type LeaseEvent } from '../lease/lease.ts'
-import { startTiming, type Timing } from '../lease/timing.ts'
+import { startAwake, startTiming, type Timing } from '../lease/timing.ts'
 import type { SendOptions, Started } from '../records/command.ts'
 import type { RecordKey } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
@@ -40,7 +40,7 @@ export const reporter =
   (event, details) =>
     emit({ event, kind: 'once', store: plan.store.name, key, operation: plan.operation, label, ...details }, plan.onEvent)
 
-/** How long the caller's answer may be held up by a write that the store does not take. */
+/** How long the caller's answer may be held up by a write that the store does not take. A standstill of the process does not count. */
 const PATIENCE_MS = 10_000
 const PAUSE_MS = [100, 2000] as const
 /** How long after its lease a result is still sent. A failover takes a minute or two. */
@@ -151,14 +151,15 @@ export class Delivery<R> {
    */
   whileAwaited(isSentOn = false): Promise<R> {
     const { lease, call } = this.#claim
-    const untilMs = this.#timing.startedAt.monotonic + Math.min(this.#timing.patienceMs ?? PATIENCE_MS, PATIENCE_MS)
+    const patienceMs = Math.min(this.#timing.patienceMs ?? PATIENCE_MS, PATIENCE_MS)
+    const awake = startAwake(this.#runtime, this.#timing.startedAt)
     const leftMs = (now: ClockReading): number =>
-      call.limit.spareMs(Math.min(untilMs - now.monotonic, lease.recordLeftMs(now)), now)
+      call.limit.spareMs(Math.min(patienceMs - awake.elapsedMs(now), lease.recordLeftMs(now)), now)
     const send = (sentAt = this.#now()): Promise<R> => this.#sendOnce(sentAt, call.limit.requestMs(sentAt))
     return this.#repeat(leftMs, () => {
       if (this.#failures === 0) return send(this.#timing.startedAt)
       return isSentOn && isCongested(call.plan.store) ? this.#inTurn(send, leftMs(this.#now())) : send()
-    })
+    }).finally(awake.stop)
   }
 
   /** As long as the lease lasts, though nobody waits for it any more, and beyond the invocation if its environment lives on. */

@@ -1,5 +1,5 @@
 import type { ClockReading } from '../records/time.ts'
-import type { Clock } from '../runtime.ts'
+import type { Clock, Runtime } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 
 /**
@@ -39,4 +39,25 @@ export function startTiming(clock: Clock, startedAt: ClockReading = readClock(cl
     now,
     elapsed: () => ({ durationMs: now().monotonic - startedAt.monotonic, requests }),
   }
+}
+
+/** Of each standstill, so much may count. */
+const TICK_MS = 1000
+
+/** Counts the time in which the process could work. A timer that comes late shows for how long it stood still. */
+export function startAwake(
+  { clock, timer }: Runtime,
+  since: ClockReading,
+): { elapsedMs(now: ClockReading): number; stop(): void } {
+  let tickedAtMs = since.monotonic
+  let countedMs = 0
+  const elapsedMs = (nowMs: number): number => countedMs + Math.min(TICK_MS, nowMs - tickedAtMs)
+  const tick = (): void => {
+    const nowMs = clock.monotonic()
+    countedMs = elapsedMs(nowMs)
+    tickedAtMs = nowMs
+    cancel = timer.after(TICK_MS, tick, 'background')
+  }
+  let cancel = timer.after(TICK_MS, tick, 'background')
+  return { elapsedMs: (now) => elapsedMs(now.monotonic), stop: () => cancel() }
 }

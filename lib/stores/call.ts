@@ -57,7 +57,11 @@ export class Call {
   /** Waits for a socket. That says nothing of the store, so its time does not count, but for the caller's own. */
   async standInLine(turn: Promise<void>): Promise<void> {
     const leftMs = this.remainingMs
-    await this.wait(Math.min(MAX_LINE_MS, this.#endMs - this.at.monotonic), turn)
+    const waitMs = (): number => Math.min(MAX_LINE_MS, this.#endMs - this.at.monotonic)
+    const dueMs = this.at.monotonic + waitMs()
+    await this.wait(waitMs(), turn)
+    // A line can't move while the process stands still.
+    if (this.at.monotonic - dueMs > HELD_UP_MS) await this.wait(waitMs(), turn)
     this.#deadlineMs = Math.min(this.#endMs, this.at.monotonic + leftMs)
   }
 

@@ -154,6 +154,25 @@ test.each([5000, 15_000])('I11 results are still stored after the process has st
   expect(completed).toHaveLength(20)
 })
 
+test.each([
+  ['in one piece', [11_000]],
+  ['in slices', [4000, 4000, 4000]],
+])('I11 on Lambda, the time in which the process stood still %s is not taken from a result’s ten seconds', async (_, blocks) => {
+  let isAway = true
+  const { world, store } = stage((_key, wait) => wait(700).then(() => !isAway))
+  const told: string[] = []
+  const options = { store, operation: 'pay', key: 1, context: { getRemainingTimeInMillis: () => 300_000 } }
+  const paid = withIdempotency({ ...options, onEvent: ({ event }) => void told.push(event) }, () => 'receipt')
+  for (const ms of blocks) {
+    await world.settle()
+    world.now += ms
+    await world.advance(1000)
+  }
+  isAway = false
+  await world.run(paid)
+  expect(told).toEqual(['started', 'completed'])
+})
+
 const oneShardHangs: Parameters<typeof stage>[0] = (key, wait, sinceMs) => {
   const hangs = key.includes('elsewhere')
   return wait(hangs ? 3 * REQUEST_MS : 2).then(() => !hangs && sinceMs > 17_000)

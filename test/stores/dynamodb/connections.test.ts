@@ -104,6 +104,14 @@ describe.each(clients)('%s', (_name, clientOptions) => {
     expect(new Set(await world.run(Promise.all(calls)))).toEqual(new Set<unknown>(outcomes))
   })
 
+  test('I48 a line does not move while the process stands still, and is not given up for that', async () => {
+    const { world, store } = open(900)
+    const reads = Promise.allSettled(Array.from({ length: 200 }, (_, index) => store.read(lockKey(`${index}`))))
+    await world.advance(100)
+    world.now += 11_000
+    expect((await world.run(reads)).filter(({ status }) => status === 'rejected')).toHaveLength(0)
+  })
+
   test('I55 a call that has little time leaves the line when it is over, and nothing was sent', async () => {
     const { world, handler, store } = open(900)
     const others = Array.from({ length: 100 }, (_, index) => store.read(lockKey(`${index}`)))
