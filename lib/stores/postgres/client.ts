@@ -244,6 +244,12 @@ function ofDriver(error: unknown): unknown {
   return code === undefined ? (original ?? error) : error
 }
 
+/** pg-promise, TypeORM and Sequelize write the statement's values into the error, and so the record. */
+function withoutValues(error: unknown): unknown {
+  const { message, code, params, parameters = params } = Object(error)
+  return parameters ? Object.assign(new Error(message), { code }) : error
+}
+
 const READ_ONLY = '25006'
 
 /** What a former primary says after a failover. Where all is serializable it refuses sooner, with the code of any unsupported feature. */
@@ -261,9 +267,10 @@ function stateOf(code: unknown, message: string): string {
 
 export function failure(thrown: unknown, key?: string): AlonceError {
   if (isAlonceError(thrown)) return thrown
-  const cause = ofDriver(thrown)
-  const { code: given, message, severity, file } = cause as { readonly [field: string]: unknown }
-  const code = isReadOnly(cause) ? READ_ONLY : stateOf(given, String(message))
+  const original = ofDriver(thrown)
+  const cause = withoutValues(original)
+  const { code: given, message, severity, file } = original as { readonly [field: string]: unknown }
+  const code = isReadOnly(original) ? READ_ONLY : stateOf(given, String(message))
   const lasting = LASTING.find(([states]) => states.test(code))
   if (lasting) return new AlonceError(lasting[1], `PostgreSQL refused the request: ${message}. ${lasting[2]}`, { cause })
   // `pg` has the severity in the server's language only. What fails in the log's own code is a panic.

@@ -1,5 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { randomUUID } from 'node:crypto'
+import { inspect } from 'node:util'
 import pg from 'pg'
 import postgres from 'postgres'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
@@ -200,6 +201,13 @@ test.for([
     if (isTaken) expect(() => use(client)).not.toThrow()
     else expect(() => use(client)).toThrow('Bun 1.4.5')
   }
+})
+
+test.each(['params', 'parameters'])('an error does not show the record that an ORM has put into its %s', async (name) => {
+  const query = () => Promise.reject(Object.assign(new Error('disk full'), { code: '53100', [name]: ['SECRET-4242'] }))
+  const error = await Promise.all(insert(postgresRows({ client: { query } }), 'a')).catch((thrown) => thrown)
+  expect(error).toMatchObject({ code: 'STORE_UNAVAILABLE', cause: { message: 'disk full', code: '53100' } })
+  expect(inspect(error, { depth: 9 })).not.toContain('SECRET')
 })
 
 test('a lazy proxy of postgres, which has no members until they are read, is refused: it would count as an outage', () => {
