@@ -21,7 +21,7 @@ export type AlarmOptions = Omit<AlonceAlarmsProps, 'table'>
 
 const VARIABLE = /^[A-Za-z]\w*$/
 /** By their variables. CDK would replace one without a word, and the function would look for its records in an empty table. */
-const tablesOf = new WeakMap<Protectable, Map<string, AlonceTableAccess>>()
+const tablesOf = new WeakMap<Protectable, Map<string, string>>()
 
 /** A table for Alonce, new or imported, with its grants, metrics and alarms. */
 export abstract class AlonceTableAccess extends Construct {
@@ -45,10 +45,10 @@ export abstract class AlonceTableAccess extends Construct {
    */
   protect(fn: Protectable, { variable = 'ALONCE_TABLE', ...use }: ProtectOptions = {}): Grant {
     if (!VARIABLE.test(variable)) throw configInvalid('variable', 'must be the name of an environment variable.')
-    const tables = tablesOf.get(fn) ?? new Map<string, AlonceTableAccess>()
-    if ((tables.get(variable) ?? this) !== this)
+    const tables = tablesOf.get(fn) ?? new Map<string, string>()
+    if ((tables.get(variable) ?? this.tableName) !== this.tableName)
       throw configInvalid('variable', `is ${variable}, which names another table for this function. Give this one another.`)
-    tablesOf.set(fn, tables.set(variable, this))
+    tablesOf.set(fn, tables.set(variable, this.tableName))
     fn.addEnvironment(variable, this.tableName)
     return this.grantUse(fn, use)
   }

@@ -152,7 +152,7 @@ export class Delivery<R> {
   whileAwaited(isSentOn = false): Promise<R> {
     const { lease, call } = this.#claim
     const patienceMs = Math.min(this.#timing.patienceMs ?? PATIENCE_MS, PATIENCE_MS)
-    const awake = startAwake(this.#runtime, this.#timing.startedAt)
+    const awake = startAwake(this.#runtime, this.#timing.startedAt, patienceMs)
     const leftMs = (now: ClockReading): number =>
       call.limit.spareMs(Math.min(patienceMs - awake.elapsedMs(now), lease.recordLeftMs(now)), now)
     const send = (sentAt = this.#now()): Promise<R> => this.#sendOnce(sentAt, call.limit.requestMs(sentAt))

@@ -42,7 +42,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /**
    * How long the record stays an attempt's own without a sign of life, in milliseconds: renewed at a third of it while the function
    * runs, and never beyond the invocation by more than a second (on DynamoDB 4). So a crashed function holds its key for a minute.
-   * Work that blocks the event loop needs three times its length; work that can't be undone, `onCrash: 'hold'`. Default: 60 s.
+   * Work that blocks the event loop needs four times its length; work that can't be undone, `onCrash: 'hold'`. Default: 60 s.
    */
   readonly leaseMs?: number | undefined
   /**

@@ -214,17 +214,17 @@ export async function unpack({ gzipped, bytes }: Packed): Promise<Uint8Array> {
   return new Uint8Array(gzipped ? await expand(bytes) : bytes)
 }
 
-/** Loaded with the first result that needs it: most never do, and it costs every cold start milliseconds. */
-const loadZlib = (): Promise<typeof import('node:zlib')> => import('node:zlib')
+/** Loaded with the first result that needs it: most never do, and it costs every cold start milliseconds. A snapshot or a cache of bytecode has no `import()`. */
+const loadZlib = (): typeof import('node:zlib') => process.getBuiltinModule('node:zlib')
 
 async function compress(plain: Uint8Array): Promise<Uint8Array> {
-  const { gzip, gzipSync } = await loadZlib()
+  const { gzip, gzipSync } = loadZlib()
   if (plain.byteLength <= GZIP_ASYNC_ABOVE_BYTES) return gzipSync(plain)
   return new Promise((resolve, reject) => gzip(plain, (error, bytes) => (error ? reject(error) : resolve(bytes))))
 }
 
 async function expand(bytes: Uint8Array): Promise<Uint8Array> {
-  const { gunzip, gunzipSync } = await loadZlib()
+  const { gunzip, gunzipSync } = loadZlib()
   const limit = { maxOutputLength: MAX_PLAIN_BYTES }
   if (bytes.byteLength <= GZIP_ASYNC_ABOVE_BYTES) return gunzipSync(bytes, limit)
   return new Promise((resolve, reject) => gunzip(bytes, limit, (error, plain) => (error ? reject(error) : resolve(plain))))

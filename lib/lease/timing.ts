@@ -44,10 +44,11 @@ export function startTiming(clock: Clock, startedAt: ClockReading = readClock(cl
 /** Of each standstill, so much may count. */
 const TICK_MS = 1000
 
-/** Counts the time in which the process could work. A timer that comes late shows for how long it stood still. */
+/** Counts the time in which the process could work, up to `mostMs`. A timer that comes late shows for how long it stood still. */
 export function startAwake(
   { clock, timer }: Runtime,
   since: ClockReading,
+  mostMs: number,
 ): { elapsedMs(now: ClockReading): number; stop(): void } {
   let tickedAtMs = since.monotonic
   let countedMs = 0
@@ -56,7 +57,7 @@ export function startAwake(
     const nowMs = clock.monotonic()
     countedMs = elapsedMs(nowMs)
     tickedAtMs = nowMs
-    cancel = timer.after(TICK_MS, tick, 'background')
+    if (countedMs < mostMs) cancel = timer.after(TICK_MS, tick, 'background')
   }
   let cancel = timer.after(TICK_MS, tick, 'background')
   return { elapsedMs: (now) => elapsedMs(now.monotonic), stop: () => cancel() }

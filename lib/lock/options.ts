@@ -11,7 +11,7 @@ interface LeaseOptions {
   readonly store: Store
   /**
    * How long the lock stays ours without a sign of life, in milliseconds: renewed at a third of it while the code runs, and never
-   * beyond the invocation by more than a second (on DynamoDB 4). Default: 60 s. Work that blocks the event loop needs three times its length.
+   * beyond the invocation by more than a second (on DynamoDB 4). Default: 60 s. Work that blocks the event loop needs four times its length.
    */
   readonly leaseMs?: number | undefined
   /**

@@ -15,8 +15,6 @@ export interface Observation {
 
 /** How much faster or slower than the server's our clocks may run: 0.1 %, ten times what quartz is allowed. */
 export const DRIFT = 0.001
-/** An observation that is wider than the last one by more was drawn out, as by a process that stood still. */
-const DRAWN_OUT_MS = 1000
 
 /**
  * A server's clock as an interval, from the time stamps of its replies. After Marzullo and Owicki, "Maintaining the time in
@@ -27,14 +25,13 @@ const DRAWN_OUT_MS = 1000
  * less. (A frozen process stops its monotonic clock, an operator turns back its wall clock, rarely both at once.)
  *
  * Intervals are replaced, never intersected: a fleet's hosts differ by some milliseconds, and the intersection of many
- * replies is soon empty. Only one that was drawn out, and agrees with the last, replaces nothing: leases would seem shorter by as much.
+ * replies is soon empty. Nor is a clear one kept over a slow one: our clocks may have lost time since, and its `earliest` would make
+ * the record in the slow reply look dead.
  */
 export class ServerClock {
   readonly #clock: Clock
   readonly #resolutionMs: number
   #last: Observation | undefined
-  /** When the newest stamp was asked for, which may only have confirmed `#last`. */
-  #askedAt: ClockReading | undefined
 
   /** `resolutionMs`: what the stamps are cut down to, 1000 for an HTTP `Date` header. */
   constructor(clock: Clock, resolutionMs: number) {
@@ -45,16 +42,8 @@ export class ServerClock {
   /** An answer that overtook another is the fresher one, whichever arrived last. */
   observe(observation: Observation): void {
     if (!Number.isFinite(observation.stampMs)) return
-    if (this.#askedAt && observation.sent.monotonic < this.#askedAt.monotonic) return
-    this.#askedAt = observation.sent
-    if (!this.#onlyConfirms(observation)) this.#last = observation
-  }
-
-  #onlyConfirms({ stampMs, spreadMs = 0, sent, received }: Observation): boolean {
-    const { earliest, latest } = this.read(received)
-    const widthMs = spreadMs + this.#resolutionMs + longest(sent, received)
-    const agrees = stampMs + spreadMs <= latest && stampMs + this.#resolutionMs >= earliest - longest(sent, received)
-    return agrees && widthMs > latest - earliest + DRAWN_OUT_MS
+    if (this.#last && observation.sent.monotonic < this.#last.sent.monotonic) return
+    this.#last = observation
   }
 
   get known(): boolean {
@@ -63,10 +52,10 @@ export class ServerClock {
 
   /** How old the last stamp is, in milliseconds. */
   ageMs(now: ClockReading): number {
-    return this.#askedAt ? longest(this.#askedAt, now) : Number.POSITIVE_INFINITY
+    return this.#last ? longest(this.#last.sent, now) : Number.POSITIVE_INFINITY
   }
 
-  /** Of the stamp that counts, in milliseconds. */
+  /** Of the last stamp, in milliseconds. */
   get roundTripMs(): number {
     return this.#last ? longest(this.#last.sent, this.#last.received) : 0
   }

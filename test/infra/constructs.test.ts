@@ -5,7 +5,7 @@ import { Role, ServicePrincipal } from 'aws-cdk-lib/aws-iam'
 import { Key } from 'aws-cdk-lib/aws-kms'
 import { Topic } from 'aws-cdk-lib/aws-sns'
 import { RemovalPolicy, type Stack } from 'aws-cdk-lib/core'
-import { afterAll, describe, expect, test } from 'vitest'
+import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceDashboard, AlonceEvents, AlonceTable, type AlonceTableProps } from '../../infra/constructs/index.ts'
 import { actionsOf, policiesOf, resolve } from './cloud.ts'
 import { ofType, only, removeFolders, stackIn, type Template } from './synthesis.ts'
@@ -94,6 +94,14 @@ describe('AlonceTable', () => {
     table.protect(fn)
     expect(() => other.protect(fn)).toThrow(/"variable" is ALONCE_TABLE/)
     other.protect(fn, { variable: 'LOCKS' })
+  })
+
+  test('the same table may be imported twice for one function', () => {
+    const { stack } = tableWith()
+    const addEnvironment = vi.fn()
+    const fn = { grantPrincipal: roleIn(stack), addEnvironment }
+    for (const id of ['A', 'B']) AlonceTable.fromTableName(stack, id, 'live').protect(fn)
+    expect(addEnvironment).toHaveBeenLastCalledWith('ALONCE_TABLE', 'live')
   })
 
   test('protect sets the variable and grants the permissions', () => {

@@ -13,7 +13,6 @@ const options = (store: Store) => ({ store, operation: 'charge', key: 'p1', onEv
 
 /** What a duplicate gets, long after the lease. `carry`: the way of each write to the database. */
 async function duplicate(world: World, carry: (bytes: number) => unknown, more: object = {}) {
-  await import('node:zlib') // takes real time, which the world would not wait for
   const rows = new MemoryRows(() => world.now)
   const swap: Rows['swap'] = async (key, version, next) => {
     await carry(next.body.length)
@@ -71,7 +70,6 @@ test('I40 a completion that meets another request’s transaction on its connect
 })
 
 test('I26 a short lease does not end while a large result is on its way', async () => {
-  await import('node:zlib')
   const world = new World()
   const rows = new MemoryRows(() => world.now)
   const runtime = world.client()

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { withIdempotency } from '../../lib/index.ts'
+import { acquireLock, withIdempotency } from '../../lib/index.ts'
 import type { LockAcquire } from '../../lib/records/command.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { AlonceRecord } from '../../lib/records/record.ts'
@@ -170,6 +170,36 @@ test('I48 nor for a call that waited for its turn at a row meanwhile', async () 
   await world.settle()
   world.now += 3500
   expect((await world.run(both)).map(({ outcome }) => outcome).sort()).toEqual(['acquired', 'held'])
+})
+
+test('I48 nor where the client’s own time-out is the first to fire after it', async () => {
+  let tries = 0
+  const { world, store } = await setUp((real) => ({
+    async swap(...given) {
+      if (tries++ > 0) return sleep(store.runtime.timer, 10).then(() => real.swap(...given))
+      await sleep(store.runtime.timer, 500)
+      throw unanswered('rows', new Error('timed out'), true)
+    },
+  }))
+  const acquired = store.execute(acquire('A', { leaseMs: 60_000 }))
+  acquired.catch(() => undefined)
+  await world.settle()
+  world.now += 4000
+  expect((await world.run(acquired)).outcome).toBe('acquired')
+})
+
+test('L3 a lease of four times a block lasts, though a request that leaves after the block makes it count twice', async () => {
+  const { world, store } = await setUp((real) => ({
+    swap: (...given) => sleep(store.runtime.timer, 10).then(() => real.swap(...given)),
+  }))
+  const lock = await world.run(acquireLock({ store, key: 'held', leaseMs: 3200 }))
+  await world.advance(1000)
+  const other = store.execute(acquire('A'))
+  await world.settle()
+  world.now += 800
+  await world.run(other)
+  expect(() => lock.assertHeld()).not.toThrow()
+  await world.run(lock.release())
 })
 
 test('a command ends within the time of its caller, though the database is away', async () => {

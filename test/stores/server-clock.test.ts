@@ -45,27 +45,16 @@ describe('a server’s clock from its time stamps', () => {
     expect(clock.read()).toBe(UNKNOWN_TIME)
   })
 
-  test.each([
-    { there: 20_000, back: 10 },
-    { there: 10, back: 20_000 },
-  ])('a round trip that a standstill has drawn out leaves the time as clear as it was: %o', (trip) => {
+  test('V5 a slow reply replaces a clearer one: a wall clock that was set back since makes that one wrong, and look clear', () => {
     const process = new Process()
     const clock = clockOf(process)
     process.roundTrip(clock, { there: 10, back: 10 })
-    process.pass(60_000)
-    process.roundTrip(clock, trip)
-    expect(clock.read().latest - process.trueMs).toSatisfy((ms) => ms >= 0 && ms < 1200)
-    expect(process.trueMs - clock.read().earliest).toSatisfy((ms) => ms >= 0 && ms < 1200)
-    expect(clock.ageMs(process.now())).toBe(20_010)
-  })
-
-  test.each([-30_000, 30_000])('but it counts if it shows that the server’s clock was set by %i ms', (skewMs) => {
-    const process = new Process()
-    const clock = clockOf(process)
-    process.roundTrip(clock, { there: 10, back: 10 })
-    process.roundTrip(clock, { there: 10_000, back: 10_000, skewMs })
-    expect(clock.read().latest).toBeGreaterThanOrEqual(process.trueMs + skewMs)
-    expect(clock.read().earliest).toBeLessThanOrEqual(process.trueMs + skewMs)
+    process.reading.wall -= 5000
+    process.pass(500)
+    const [sent, stampMs] = [process.now(), START]
+    process.freeze(11_500)
+    clock.observe({ stampMs, sent, received: process.now() })
+    expect(clock.read().latest).toBeGreaterThanOrEqual(process.trueMs)
   })
 
   test('right after a reply the interval is a second and the round trip wide', () => {

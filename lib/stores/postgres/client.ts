@@ -67,7 +67,10 @@ export const takesBatches = (client: PostgresClient): boolean =>
 /** Any other client may have a pool for each tenant. */
 export const isOnePool = (client: PostgresClient): boolean =>
   (isPool(client) && isPlain(client)) ||
-  ('unsafe' in client && Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
+  // Bun gives a reserved connection the options of its pool.
+  ('unsafe' in client &&
+    !('release' in client) &&
+    Number((client as { readonly options?: { readonly max?: number } }).options?.max) > 1)
 
 /**
  * A wrapper may run our statements in its caller's transaction, as ORMs do, and so does a single connection of `postgres`. One of `pg`
@@ -246,8 +249,8 @@ function ofDriver(error: unknown): unknown {
 
 /** pg-promise, TypeORM and Sequelize write the statement's values into the error, and so the record. */
 function withoutValues(error: unknown): unknown {
-  const { message, code, params, parameters = params } = Object(error)
-  return parameters ? Object.assign(new Error(message), { code }) : error
+  const { message, code, params, parameters, query } = { ...Object(error), message: Object(error).message }
+  return params || parameters || query ? Object.assign(new Error(message), { code }) : error
 }
 
 const READ_ONLY = '25006'

@@ -2,6 +2,9 @@ import { describe, expect, test } from 'vitest'
 import { withIdempotency } from '../../../lib/index.ts'
 import type { LockAcquire, Replies } from '../../../lib/records/command.ts'
 import { lockKey } from '../../../lib/records/key.ts'
+import type { ClockReading } from '../../../lib/records/time.ts'
+import { systemClock } from '../../../lib/runtime.ts'
+import { TableClock } from '../../../lib/stores/dynamodb/clock.ts'
 import type { DynamoDBStoreOptions } from '../../../lib/stores/dynamodb/options.ts'
 import { type DynamoDBConnection, openDynamoDB } from '../../support/dynamodb-backend.ts'
 import { dynamodbMissing } from '../../support/dynamodb-table.ts'
@@ -201,6 +204,13 @@ describe.skipIf(dynamodbMissing)('the wall clock is set forward between two call
     await warmUp
     b.server.dateOffsetMs = 0
     expect(await acquire(b, 'B')).toMatchObject({ outcome: 'acquired', tookOver: true })
+  })
+
+  test('an answer that is slow, but within a raised requestTimeoutMs, costs the next command no read', () => {
+    const clock = new TableClock(systemClock, 0, 8000)
+    const [sent, received] = [0, 5500].map((ms) => ({ monotonic: ms, wall: ms })) as [ClockReading, ClockReading]
+    clock.observe({ stampMs: 0, sent, received })
+    expect(clock.isClear(received)).toBe(true)
   })
 
   test('L3 a change of less than a minute does not make the next lease longer either', async () => {

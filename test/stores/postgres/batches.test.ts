@@ -4,7 +4,7 @@ import { inspect } from 'node:util'
 import pg from 'pg'
 import postgres from 'postgres'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { askOf, askWithin } from '../../../lib/stores/postgres/client.ts'
+import { askOf, askWithin, hidesTransactions } from '../../../lib/stores/postgres/client.ts'
 import { postgresRows, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import type { NextRow, Rows } from '../../../lib/stores/rows/rows.ts'
 import { EVER } from '../../support/memory-rows.ts'
@@ -203,11 +203,20 @@ test.for([
   }
 })
 
-test.each(['params', 'parameters'])('an error does not show the record that an ORM has put into its %s', async (name) => {
-  const query = () => Promise.reject(Object.assign(new Error('disk full'), { code: '53100', [name]: ['SECRET-4242'] }))
-  const error = await Promise.all(insert(postgresRows({ client: { query } }), 'a')).catch((thrown) => thrown)
-  expect(error).toMatchObject({ code: 'STORE_UNAVAILABLE', cause: { message: 'disk full', code: '53100' } })
-  expect(inspect(error, { depth: 9 })).not.toContain('SECRET')
+test.each(['params', 'parameters', 'query'])(
+  'an error does not show the record that an ORM has put into its %s',
+  async (name) => {
+    const query = () => Promise.reject(Object.assign(new Error('disk full'), { code: '53100', [name]: ['SECRET-4242'] }))
+    const error = await Promise.all(insert(postgresRows({ client: { query } }), 'a')).catch((thrown) => thrown)
+    expect(error).toMatchObject({ code: 'STORE_UNAVAILABLE', cause: { message: 'disk full', code: '53100' } })
+    expect(inspect(error, { depth: 9 })).not.toContain('SECRET')
+  },
+)
+
+test('a reserved connection of Bun.SQL, which has the options of its pool, is checked for transactions as a single one', () => {
+  const pool = { unsafe: async () => [], options: { max: 10 } }
+  const clients = [pool, { ...pool, release: () => undefined }]
+  expect(clients.map(hidesTransactions)).toEqual([false, true])
 })
 
 test('a lazy proxy of postgres, which has no members until they are read, is refused: it would count as an outage', () => {
