@@ -1,5 +1,6 @@
 import type { ClockReading } from '../records/time.ts'
 import type { Clock, Runtime } from '../runtime.ts'
+import { HELD_UP_MS } from '../stores/call.ts'
 import { readClock } from '../stores/server-clock.ts'
 
 /**
@@ -41,10 +42,9 @@ export function startTiming(clock: Clock, startedAt: ClockReading = readClock(cl
   }
 }
 
-/** Of each standstill, so much may count. */
 const TICK_MS = 1000
 
-/** Counts the time in which the process could work, up to `mostMs`. A timer that comes late shows for how long it stood still. */
+/** Counts the time in which the process could work, up to `mostMs`. A tick that comes late counts nothing: the process may have stood still for all of it. */
 export function startAwake(
   { clock, timer }: Runtime,
   since: ClockReading,
@@ -52,7 +52,7 @@ export function startAwake(
 ): { elapsedMs(now: ClockReading): number; stop(): void } {
   let tickedAtMs = since.monotonic
   let countedMs = 0
-  const elapsedMs = (nowMs: number): number => countedMs + Math.min(TICK_MS, nowMs - tickedAtMs)
+  const elapsedMs = (nowMs: number): number => countedMs + (nowMs - tickedAtMs > TICK_MS + HELD_UP_MS ? 0 : nowMs - tickedAtMs)
   const tick = (): void => {
     const nowMs = clock.monotonic()
     countedMs = elapsedMs(nowMs)

@@ -56,8 +56,10 @@ export type Entered =
 export function settingsFor<A extends readonly unknown[]>(event: unknown, settings: LockSettings<A>): LockSettings<A> {
   if (settings.onHeld === 'reject') return settings
   // A pipe of EventBridge gives the bare list.
-  const source = readable(() => (Object(event).Records ?? event)[0].eventSource)
-  return /^aws:(sqs|kinesis|dynamodb)$/.test(source ?? '') ? { ...settings, onHeld: 'reject' } : settings
+  const source = readable(() => Object(event).eventSource ?? (Object(event).Records ?? event)[0].eventSource)
+  return /^aws:(sqs|kinesis|dynamodb|kafka|[ar]?mq)$|^SelfManagedKafka$/.test(source ?? '')
+    ? { ...settings, onHeld: 'reject' }
+    : settings
 }
 
 /** Takes the lock, and applies the user's choices where that can't be done. Every wrapper and middleware goes through here. */

@@ -157,6 +157,7 @@ test.each([5000, 15_000])('I11 results are still stored after the process has st
 test.each([
   ['in one piece', [11_000]],
   ['in slices', [4000, 4000, 4000]],
+  ['in many slices', Array(14).fill(1300)],
 ])('I11 on Lambda, the time in which the process stood still %s is not taken from a result’s ten seconds', async (_, blocks) => {
   let isAway = true
   const { world, store } = stage((_key, wait) => wait(700).then(() => !isAway))
@@ -166,8 +167,9 @@ test.each([
   for (const ms of blocks) {
     await world.settle()
     world.now += ms
-    await world.advance(1000)
+    await world.advance(10)
   }
+  await world.advance(2000)
   isAway = false
   await world.run(paid)
   expect(told).toEqual(['started', 'completed'])

@@ -63,6 +63,8 @@ describe('withLock', () => {
   test.each([
     ['a batch from an EventBridge pipe, which is never skipped,', [{ eventSource: 'aws:sqs' }], false],
     ['a batch, which is never skipped,', { Records: [{ eventSource: 'aws:sqs' }] }, false],
+    ['a batch of Kafka', { eventSource: 'aws:kafka', records: {} }, false],
+    ['one record of a batch', { eventSource: 'aws:sqs' }, false],
     ['a fair lock', {}, true],
   ])('onHeld: with skip, %s still waits', async (_, event, fair) => {
     const { world, store, onEvent } = setUp()

@@ -809,3 +809,15 @@ test('a cookie is not stored, also where the headers keep the case of their name
   expect(text).toContain('paid')
   expect(text).not.toContain('secret')
 })
+
+test('body.toString() in a fingerprint is the text behind fetch too, as on Lambda: another amount is refused', async () => {
+  const pay = fetchIdempotency(async () => new Response('paid'), {
+    store: memoryStore(),
+    operation: 'pay',
+    onEvent: () => undefined,
+    fingerprint: (_, body) => new URLSearchParams(body.toString()).get('cents'),
+  })
+  const post = (body: string) =>
+    pay(new Request('http://shop/pay', { method: 'POST', headers: { 'idempotency-key': 'k1' }, body }))
+  expect([(await post('cents=1250')).status, (await post('cents=99000')).status]).toEqual([200, 422])
+})

@@ -174,10 +174,11 @@ test('I48 nor for a call that waited for its turn at a row meanwhile', async () 
 
 test('I48 nor where the client’s own time-out is the first to fire after it', async () => {
   let tries = 0
+  const overdue = Promise.withResolvers<void>()
   const { world, store } = await setUp((real) => ({
     async swap(...given) {
       if (tries++ > 0) return sleep(store.runtime.timer, 10).then(() => real.swap(...given))
-      await sleep(store.runtime.timer, 500)
+      await overdue.promise
       throw unanswered('rows', new Error('timed out'), true)
     },
   }))
@@ -185,6 +186,8 @@ test('I48 nor where the client’s own time-out is the first to fire after it', 
   acquired.catch(() => undefined)
   await world.settle()
   world.now += 4000
+  overdue.resolve()
+  await world.settle()
   expect((await world.run(acquired)).outcome).toBe('acquired')
 })
 

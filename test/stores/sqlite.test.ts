@@ -272,6 +272,7 @@ test('a wrong option is told at construction', () => {
   expect(optionOf({ database: new DatabaseSync(':memory:') })).toMatch(/^database: /)
   expect(optionOf({ path: join(folder, 'missing/a.db') })).toMatch(/^path: .*Its folder must exist/)
   expect(optionOf({ path: 'postgres://ann:secret@db/shop' })).toMatch(/^path: (?!.*secret).*openStore/)
+  expect(optionOf({ path: 'sqlite:planted.db' })).toMatch(/^path: .*openStore/)
   expect(optionOf({ path: join(folder, 'a.db'), pth: 1 })).toMatch(/^pth: /)
   expect(optionOf({ path: join(folder, 'a.db'), requestTimeoutMs: 1 })).toMatch(/^requestTimeoutMs: /)
 })

@@ -48,7 +48,7 @@ async function requestOf(request: Request): Promise<HttpRequest> {
     method: request.method.toUpperCase(),
     path: pathname,
     query: parsedQuery(search),
-    body: request.body ? await bodyOf(request) : new Uint8Array(0),
+    body: request.body ? await bodyOf(request) : Buffer.alloc(0),
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]
@@ -72,7 +72,8 @@ const clones = /* @__PURE__ */ new WeakMap<object, object>()
 async function bodyOf(original: Request | Response): Promise<Uint8Array> {
   const clone = original.clone()
   if (original.body) clones.set(original.body, clone)
-  return new Uint8Array(await clone.arrayBuffer())
+  // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
+  return Buffer.from(await clone.arrayBuffer())
 }
 
 /** The shape of Lambda's answers, so that one record serves both. */
