@@ -42,7 +42,8 @@ export function startTiming(clock: Clock, startedAt: ClockReading = readClock(cl
   }
 }
 
-const TICK_MS = 1000
+/** Work in shorter slices goes unseen, and counts. */
+const TICK_MS = 250
 
 /** Counts the time in which the process could work, up to `mostMs`. A tick that comes late counts nothing: the process may have stood still for all of it. */
 export function startAwake(

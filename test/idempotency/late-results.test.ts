@@ -158,6 +158,7 @@ test.each([
   ['in one piece', [11_000]],
   ['in slices', [4000, 4000, 4000]],
   ['in many slices', Array(14).fill(1300)],
+  ['in slices of a second', Array(14).fill(1000)],
 ])('I11 on Lambda, the time in which the process stood still %s is not taken from a result’s ten seconds', async (_, blocks) => {
   let isAway = true
   const { world, store } = stage((_key, wait) => wait(700).then(() => !isAway))
