@@ -88,20 +88,30 @@ export class ServerCall extends Call {
   #watch(silenceMs: number, onTimeout: (isSilent: boolean) => void): () => void {
     const { link, silence } = this.#server
     let cancel: () => void
+    let ms = 0
+    let dueMs = 0
     const wait = (heard: number, isExcused: boolean): void => {
-      const ms = Math.max(1, Math.min(silenceMs, this.remainingMs))
-      const dueMs = this.at.monotonic + ms
+      ms = Math.max(1, Math.min(silenceMs, this.remainingMs))
+      dueMs = this.at.monotonic + ms
       const { downloadedBytes = 0 } = link
       cancel = this.runtime.timer.after(ms, () => {
         const isHeldUp = this.excuseRequest(dueMs, ms)
         this.#excuseDownload(downloadedBytes)
         if (isHeldUp && !isExcused) wait(link.heard, true)
         else if (link.heard !== heard && this.remainingMs > 0) wait(link.heard, false)
-        else onTimeout(link.heard === heard && silence.isTooLong(heard, { fromMs: dueMs - ms, forMs: ms }, silenceMs))
+        else {
+          const quiet = { fromMs: dueMs - ms, forMs: ms }
+          dueMs = Number.POSITIVE_INFINITY
+          onTimeout(link.heard === heard && silence.isTooLong(heard, quiet, silenceMs))
+        }
       })
     }
     wait(link.heard, false)
-    return () => cancel()
+    return () => {
+      cancel()
+      // After a standstill the answer may be read before the timer that was due.
+      if (this.runtime.clock.monotonic() > dueMs) this.excuseRequest(dueMs, ms)
+    }
   }
 
   #excuseDownload(bytesBefore: number): void {

@@ -4,6 +4,7 @@ import type { RecordKey } from '../../../lib/records/record.ts'
 import { exactly } from '../../../lib/records/time.ts'
 import { callSettings } from '../../../lib/stores/call-options.ts'
 import { RaftClient } from '../../../lib/stores/raft/client.ts'
+import { encodeReply } from '../../../lib/stores/raft/codec.ts'
 import { type Link, NO_BODY } from '../../../lib/stores/raft/protocol.ts'
 import { World } from '../../support/world.ts'
 
@@ -28,6 +29,29 @@ test.each([
   const store = new RaftClient({ ...callSettings({ runtime: world.client() }), link })
   const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
   expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe(expected)
+})
+
+test('I48 a standstill is no outage where the answer with the time is read before any timer fires', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const link: Link = {
+    name: 'server',
+    heard: 0,
+    send: (kind, _body, done) => {
+      const answer = (body: Uint8Array) => done({ outcome: 'done', time: exactly(world.now), body })
+      if (kind === 'execute') runtime.timer.after(10, () => answer(encodeReply({ outcome: 'released' })))
+      else
+        queueMicrotask(() => {
+          world.now += 4000
+          answer(NO_BODY)
+        })
+      return () => true
+    },
+    reset: () => undefined,
+  }
+  const store = new RaftClient({ ...callSettings({ runtime }), link })
+  const released = store.execute({ type: 'lock.release', key: 'lock/k' as RecordKey, owner: 'A' })
+  expect(await world.run(released)).toMatchObject({ outcome: 'released' })
 })
 
 function silentServer() {
