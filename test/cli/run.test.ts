@@ -183,11 +183,12 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
 
   test.each(['USR1', 'USR2'] as const)('SIG%s goes to the command alone, and opens no debugger', async (signal) => {
     const cli = await newCli()
-    const command = `trap "echo reopened" ${signal}; sleep 60 & echo up; wait $!; echo waiting; wait $!`
+    // The signal may come before the first wait, or end it. Had it reached the sleep, both would end.
+    const command = `trap "echo reopened" ${signal}; sleep 60 & echo up; wait $!; wait $!`
     const running = cli.start('run', 'job', '--', 'sh', '-c', command)
     await running.prints(/up/)
     running.signal(`SIG${signal}`)
-    await running.prints(/reopened\nwaiting/)
+    await running.prints(/reopened/)
     expect((await cli.run('run', 'job', '--', 'true')).status).toBe(3)
     running.signal('SIGTERM')
     expect(await running.ended()).toMatchObject({ status: 143, err: '' })
