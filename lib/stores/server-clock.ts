@@ -15,6 +15,8 @@ export interface Observation {
 
 /** How much faster or slower than the server's our clocks may run: 0.1 %, ten times what quartz is allowed. */
 export const DRIFT = 0.001
+/** A stamp may have been made at either end of its round trip. By a slower one, a new lease and a dead holder's would be too long. */
+const MAX_ROUND_TRIP_MS = 4000
 
 /**
  * A server's clock as an interval, from the time stamps of its replies. After Marzullo and Owicki, "Maintaining the time in
@@ -58,6 +60,11 @@ export class ServerClock {
   /** Of the last stamp, in milliseconds. */
   get roundTripMs(): number {
     return this.#last ? longest(this.#last.sent, this.#last.received) : 0
+  }
+
+  /** Whether the time should be learned anew before a lease is made or judged by it. `excusedMs`: what the round trip may take on top. */
+  isSlow(excusedMs = 0): boolean {
+    return this.roundTripMs > MAX_ROUND_TRIP_MS + excusedMs
   }
 
   /** How far our two clocks have come apart since the last stamp was asked for, as in a freeze. */

@@ -10,10 +10,6 @@ const RESOLUTION_MS = 1000
  * allows for the one and the earliest for the other: a new lease would be longer by this much, and a dead holder's would seem so.
  */
 const MAX_DISAGREEMENT_MS = 2000
-/** A slower answer may have lain in the socket through a freeze, with both clocks going on. A dead holder's lease would seem longer by as much. */
-const MAX_ROUND_TRIP_MS = 5000
-/** The same beyond a request's time-out. */
-export const MAX_LATE_MS = 4000
 /** `CLOCK_SPREAD_MS` of `lib/records/late.ts` counts on it. */
 const MAX_WIDTH_MS = RESOLUTION_MS + 60_000
 /** By then our clocks may have drifted by a second, and the next lease would be longer by that. */
@@ -37,10 +33,10 @@ export class TableClock {
     return this.#server.known
   }
 
-  /** Whether a command may begin with what is known, or must learn the time first. */
-  isClear(at: ClockReading, maxRoundTripMs: number = MAX_ROUND_TRIP_MS): boolean {
+  /** Whether a command may begin with what is known, or must learn the time first. `excusedMs`: see `ServerClock.isSlow`. */
+  isClear(at: ClockReading, excusedMs = 0): boolean {
     const { earliest, latest } = this.#server.read(at)
-    if (this.#server.disagreementMs(at) > MAX_DISAGREEMENT_MS || this.#server.roundTripMs > maxRoundTripMs) return false
+    if (this.#server.disagreementMs(at) > MAX_DISAGREEMENT_MS || this.#server.isSlow(excusedMs)) return false
     return latest - earliest <= MAX_WIDTH_MS && this.#server.ageMs(at) <= MAX_AGE_MS
   }
 

@@ -7,7 +7,7 @@ import { Call } from '../call.ts'
 import { longest } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
 import type { TokenCompletion, Transacted, TransactItem, Transactions } from '../transaction.ts'
-import { MAX_LATE_MS, TableClock } from './clock.ts'
+import { TableClock } from './clock.ts'
 import { CommandRun, type Seen } from './execute.ts'
 import { MAX_RESULT_BYTES, type Rules } from './item.ts'
 import { LargeValues } from './large-values.ts'
@@ -137,7 +137,7 @@ class DynamoDBStore implements Store {
 
   /** What has begun does not wait for a quick answer: where all are slow, its result would never be sent. */
   #isClear({ at, hasBegun }: Call): boolean {
-    return this.#clock.isClear(at, hasBegun ? this.#settings.requestTimeoutMs + MAX_LATE_MS : undefined)
+    return this.#clock.isClear(at, hasBegun ? this.#settings.requestTimeoutMs : 0)
   }
 
   async #readFirst(key: RecordKey, call: Call): Promise<Seen> {

@@ -34,8 +34,6 @@ export const rowStore = (rows: Rows, options: RowStoreOptions = {}): Store => ne
 const OPENING: ReadonlySet<CommandType> = /* @__PURE__ */ new Set<CommandType>(['lock.acquire', 'once.begin'])
 /** By then our clocks may have drifted by 60 ms, and the next lease would be longer by that. */
 const MAX_CLOCK_AGE_MS = 60_000
-/** A request may have taken all of that to arrive, and the next lease would be longer by as much. */
-const MAX_ROUND_TRIP_MS = 4000
 const MAX_RESULT_BYTES = 6 * 1024 * 1024
 /** What a record may have beside its result: checkpoints, a queue. */
 const MAX_HEAD_BYTES = 64 * 1024
@@ -190,7 +188,7 @@ class RowStore implements Store {
 
   /** What to begin with: `undefined`: nothing, look first. */
   #recall(command: Command, call: RowsCall): Known | undefined {
-    if (OPENING.has(command.type) && this.#connection.clock.roundTripMs > MAX_ROUND_TRIP_MS) return undefined
+    if (OPENING.has(command.type) && this.#connection.clock.isSlow()) return undefined
     const record = this.#seen.recall(command)
     // That a lease has ended, only the database says: its clock may have been set back since it told the time.
     const isKnown = record ? !hasEndedLease(record, call.moment().earliest) : OPENING.has(command.type)

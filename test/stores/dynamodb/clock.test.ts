@@ -215,6 +215,22 @@ describe.skipIf(dynamodbMissing)('the wall clock is set forward between two call
     expect(wire.sent).toEqual(['read', 'once.begin', 'once.complete'])
   })
 
+  test.each([
+    [3500, ['lock.acquire']],
+    [4500, ['read', 'lock.acquire']],
+  ])('L3 new work after an answer that took %i ms sends %j', async (ms, sent) => {
+    const { world, process } = await stage()
+    const a = process({}, { requestTimeoutMs: 10_000 })
+    const held = a.wire.hold('read')
+    const warmUp = a.store.read(lock)
+    await held.arrived
+    world.now += ms
+    held.letGo()
+    await warmUp
+    await granted(a, 'A')
+    expect(a.wire.sent.slice(1)).toEqual(sent)
+  })
+
   test('L3 a change of less than a minute does not make the next lease longer either', async () => {
     const { world, process } = await stage()
     const a = process()
