@@ -1,8 +1,7 @@
 import { abortSignal, callable, oneOf, type Range, refuseUnknown, shortText, synchronous, wholeNumber } from '../check.ts'
-import { configInvalid, isAlonceError } from '../errors.ts'
+import { configInvalid } from '../errors.ts'
 import { askHook, isPromise, type OnEvent } from '../events.ts'
-import type { LeaseSignal } from '../lease/ended.ts'
-import { ABORTS } from '../lease/ended.ts'
+import { type LeaseSignal, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
 import type { KeyPart } from '../records/key.ts'
@@ -296,11 +295,8 @@ function failurePolicy({
   }
 }
 
-/** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
-const judgeOf =
-  (policy: ErrorPolicy | undefined) =>
-  (error: unknown): ErrorPolicy | undefined =>
-    policy === 'store' && (isAlonceError(error) || (error instanceof Error && ABORTS.includes(error.name))) ? undefined : policy
+const judgeOf = (policy: ErrorPolicy | undefined) => (error: unknown) =>
+  policy === 'store' && saysNotNow(error) ? undefined : policy
 
 function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan, 'hold' | 'reconcile'> {
   if (typeof given === 'object' && typeof given?.reconcile === 'function')

@@ -55,7 +55,13 @@ export class LeaseEndedError extends AlonceError {
 }
 
 /** The second is what Axios throws. */
-export const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
+const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
+
+/** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
+export function saysNotNow(error: unknown): boolean {
+  const all: unknown[] = error instanceof AggregateError && error.errors.length > 0 ? error.errors : [error]
+  return all.every((one) => isAlonceError(one) || (one instanceof Error && ABORTS.includes(one.name)))
+}
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */
 export function comesOfAbort(thrown: unknown): boolean {

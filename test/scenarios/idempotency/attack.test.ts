@@ -514,6 +514,18 @@ describe.each(backends)('on $name', (backend) => {
     expect(await charge(() => 'paid')).toEqual({ value: 'paid' })
   })
 
+  test.each([
+    ['that say "not now" is no final error', [], { value: 'paid' }],
+    ['with a refusal among them is final', [new Error('declined')], { error: { name: 'AggregateError' } }],
+  ])('I45 an AggregateError of failures %s', async (_, others, second) => {
+    const s = await stage(backend)
+    const charge = (fn: () => unknown) =>
+      s.world.run(outcome(withIdempotency({ ...options(s.actor()), key: 'p1', onError: 'store' }, fn)))
+    const error = new AggregateError([new AlonceError('STORE_UNAVAILABLE', 'away'), AbortSignal.abort().reason, ...others])
+    expect(await charge(() => Promise.reject(error))).toEqual({ error })
+    expect(await charge(() => 'paid')).toMatchObject(second)
+  })
+
   test('I45 a response that was fetched with the signal can be read to its end', async () => {
     const s = await stage(backend)
     const { store } = s.actor()
