@@ -49,7 +49,8 @@ export interface SqliteRows extends Rows {
 }
 
 function opened(path: string | undefined): SqliteDatabase {
-  if (typeof path !== 'string' || /^(file:(\/\/)?)?$/.test(path)) throw configInvalid('path', 'must be the name of a file.')
+  if (typeof path !== 'string' || /^(file:(\/\/)?([?#].*)?)?$/.test(path))
+    throw configInvalid('path', 'must be the name of a file.')
   if (path.startsWith('sqlite:')) throw configInvalid('path', 'is a URL, and would name another file. Give it to openStore.')
   refuseMounted(path)
   const sqlite = process.getBuiltinModule('node:sqlite')
