@@ -8,6 +8,11 @@ test('a Buffer in a fingerprint is not made a list of its bytes, which takes gig
   expect(shapes(body)).toEqual(shapes(new Uint8Array(body)))
 })
 
+test('an array in a fingerprint counts by its elements, whatever its iterator yields', () => {
+  const mute = (cents: number) => Object.assign([cents], { *[Symbol.iterator]() {} })
+  expect(fingerprintOf(mute(1250))).toBe(fingerprintOf([1250]))
+})
+
 describe('the record’s key', () => {
   test('shows the operation, and a hash of scope and key', () => {
     expect(onceKey('charge', { key: 'p1' })).toMatch(/^once\/charge\/[\w-]{43}$/)

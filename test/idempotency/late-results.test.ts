@@ -227,6 +227,24 @@ test('I11 on Lambda nothing follows the wait for a small result, so it leaves on
   expect(tookMs).toBeLessThan(27_000)
 })
 
+test('I26 a large result leaves half of the invocation, which its note needs', async () => {
+  const { world, store } = stage((_key, wait) => wait(700).then(() => false))
+  let notedAtMs = 0
+  const execute: Store['execute'] = (command, options) => {
+    if (command.type === 'once.complete' && command.result.form !== 'value') notedAtMs ||= world.now
+    return store.execute(command, options)
+  }
+  const context = { getRemainingTimeInMillis: () => 30_000 }
+  const options = { store: { ...store, execute }, operation: 'pay', key: 1, context, onEvent: () => undefined }
+  const sinceMs = world.now
+  await whileBusy(
+    world,
+    withIdempotency(options, () => randomBytes(100_000).toString('base64')),
+  )
+  expect(notedAtMs - sinceMs).toBeGreaterThan(12_000)
+  expect(notedAtMs - sinceMs).toBeLessThan(18_000)
+})
+
 test('a step of a process that stays busy waits for a quarter of the lease at most: the next steps need time too', async () => {
   const { world, store } = stage(async () => true)
   const execute: Store['execute'] = (command, options) =>

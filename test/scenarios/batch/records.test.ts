@@ -147,6 +147,14 @@ describe.each(backends)('records of a batch on $name', (backend) => {
     expect(s.failures[1]).toMatchObject({ error: { name: 'RangeError', message: "can't ship bad" } })
   })
 
+  test('I38 a fingerprint in which every value is missing gives a warning, though a batch keeps only its copy', async () => {
+    const s = await open(backend)
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    await s.deliver(s.consumer(failing(), { fingerprint: () => ({ cents: undefined }) }), [message('o1')])
+    expect(warn.mock.calls).toEqual([[expect.stringMatching(/fingerprint.*undefined/)]])
+    warn.mockRestore()
+  })
+
   test('I33 a store that is away returns every message, or runs them unprotected as the user chose', async () => {
     const s = await open(backend)
     s.app.wire.cut()
