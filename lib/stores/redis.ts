@@ -1,12 +1,13 @@
 import { refuseUnknown, shortText } from '../check.ts'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { exactly } from '../records/time.ts'
-import { systemRuntime } from '../runtime.ts'
+import { systemDefer, systemRuntime } from '../runtime.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import {
   LARGE_BODY,
   type ListRows,
   type NextRow,
+  type Row,
   type Rows,
   type Seen,
   type Swapped,
@@ -90,6 +91,11 @@ interface Connection {
   sockets(): readonly unknown[]
 }
 
+type Answer = Seen & { readonly applied: boolean }
+
+/** What Redis says of a large row in its place. */
+type Told = Pick<Seen, 'now'> & Pick<Row, 'version'>
+
 /** One hash for each key, which Redis deletes by itself. */
 class HashRows implements Rows {
   readonly name = 'redis'
@@ -150,9 +156,8 @@ class HashRows implements Rows {
     return exactly(Number(seconds) * 1000 + Math.floor(Number(micros) / 1000))
   }
 
-  async #run(script: string, key: string, args: readonly (string | number)[]): Promise<Seen & { readonly applied: boolean }> {
+  async #run(script: string, key: string, args: readonly (string | number)[]): Promise<Answer> {
     const tag = systemRuntime.random.id()
-    // On one connection, our answer comes only after it has ended.
     const ahead = this.#fetches.get(key)
     const answer = await this.#ask(({ evaluate }) => evaluate(script, this.#prefix + key, [...args.map(String), tag]))
     if (answer === 'QUEUED')
@@ -161,18 +166,28 @@ class HashRows implements Rows {
     if (!Array.isArray(answer) || String(answer[0]) !== tag)
       throw unanswered('redis', new Error('The client has given the answer to another request'), true)
     const [, now, applied, version, body, purgeAtMs]: readonly unknown[] = answer
-    if (Number(applied) === LARGE) {
-      // A copy for each try would fill a slow line, ahead of all renewals.
-      const shared = this.#fetches.get(key) ?? ahead
-      const row = shared && (await shared.catch(() => undefined))?.row
-      return row?.version === Number(version) ? { row, now: exactly(Number(now)), applied: false } : this.#fetch(key)
-    }
+    if (Number(applied) === LARGE) return this.#large(key, { version: Number(version), now: exactly(Number(now)) }, ahead)
     const row = version ? { version: Number(version), body: String(body), purgeAtMs: Number(purgeAtMs) || undefined } : undefined
     return { row, now: exactly(Number(now)), applied: Number(applied) === 1 }
   }
 
-  #fetch(key: string): Promise<Seen & { readonly applied: boolean }> {
-    const rest = this.#run(FETCH, key, []).finally(() => this.#fetches.delete(key))
+  /**
+   * A copy for each try would fill a slow line, ahead of all renewals: so tries share one. `ahead` was under way before our own request,
+   * and answers come in order. So it has ended by now, or the client has lost it and may never say so.
+   */
+  async #large(key: string, { version, now }: Told, ahead: Promise<Seen> | undefined): Promise<Answer> {
+    const rowOf = (copy: Promise<Seen | undefined>) => copy.then((seen) => seen?.row).catch(() => undefined)
+    const turn = () => new Promise<undefined>((resolve) => void systemDefer(() => resolve(undefined)))
+    let row = ahead && (await rowOf(Promise.race([ahead, turn()])))
+    const behind = this.#fetches.get(key)
+    if (row?.version !== version && behind && behind !== ahead) row = await rowOf(behind)
+    return row?.version === version ? { row, now, applied: false } : this.#fetch(key)
+  }
+
+  #fetch(key: string): Promise<Answer> {
+    const rest: Promise<Answer> = this.#run(FETCH, key, []).finally(
+      () => this.#fetches.get(key) === rest && this.#fetches.delete(key),
+    )
     this.#fetches.set(key, rest)
     for (const watcher of this.#watchers) watcher(rest)
     return rest

@@ -60,6 +60,23 @@ test.skipIf(missing)('I22 the keyPrefix of a pool keeps shops apart too', async 
   }
 })
 
+// Needs Redis.
+test.skipIf(missing)('I11 a large row is read again after a copy that the client never settles, as ioredis 5 does', async () => {
+  const large = { version: 1, body: 'x'.repeat(100_000), purgeAtMs: undefined }
+  const { promise: lost, resolve: lose } = Promise.withResolvers<void>()
+  let copies = 0
+  const call = async (command: string, ...args: string[]): Promise<unknown> => {
+    const answer = await admin.call(command, ...args)
+    return String(answer).includes(large.body) && ++copies === 1 ? new Promise(() => lose()) : answer
+  }
+  const rows = redisRows({ client: { call } as never, prefix: 'lost:' })
+  await rows.swap('large', undefined, { ...large, untilMs: EVER })
+  void rows.load('large')
+  await lost
+  const seen = await Promise.all([1, 2, 3].map(() => rows.load('large')))
+  expect([copies, ...seen.map((one) => one.row)]).toEqual([2, large, large, large])
+})
+
 describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name, connect) => {
   let client: RedisOptions['client']
   let rows: Rows
