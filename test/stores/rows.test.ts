@@ -211,6 +211,17 @@ test.each([
   },
 )
 
+test('I11 where every answer is slow, and in time, the look before a new lease leaves its write enough', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const real = new MemoryRows(() => world.now)
+  const slowly = <A>(answer: Promise<A>) => sleep(runtime.timer, 5500).then(() => answer)
+  const rows: Rows = { name: 'rows', load: (key) => slowly(real.load(key)), swap: (...given) => slowly(real.swap(...given)) }
+  const store = rowStore(rows, { requestTimeoutMs: 10_000, runtime })
+  for (const name of ['first', 'second'])
+    expect(await world.run(store.execute(acquire(name, { key: lockKey(name) })))).toMatchObject({ outcome: 'acquired' })
+})
+
 describe('a request that leaves only after a long block', () => {
   async function deferring(options = {}) {
     const late = (real: MemoryRows): Partial<Rows> => ({

@@ -144,7 +144,10 @@ class DynamoDBStore implements Store {
     const read = this.#head(key, call).read()
     const ignored = (): void => undefined
     this.#firstRead = { since: call.at, over: read.then(ignored, ignored) }
-    return { record: await read }
+    const record = await read
+    // Where all answers are slow, the write still needs its time: given up, it would claim its key for nobody.
+    if (!this.#isClear(call)) call.extend(this.#settings.requestTimeoutMs)
+    return { record }
   }
 
   async #transact(command: TokenCompletion, given: readonly TransactItem[], options: SendOptions = {}): Promise<Transacted> {

@@ -58,6 +58,7 @@ export class RowsCall {
   /** It has waited, and its next request goes out in any case. */
   #hasTurn = false
   #wasExcused = false
+  #hasLooked = false
   #hasReadAgain = false
   #crowdedMs = 0
   /** The last word: who asks again hears the same. */
@@ -123,7 +124,12 @@ export class RowsCall {
   }
 
   async load(key: string): Promise<Seen> {
-    return this.#afresh(key, await this.ask((rows) => rows.load(key)))
+    const seen = await this.ask((rows) => rows.load(key))
+    const { clock, requestTimeoutMs } = this.#connection
+    // Where all answers are slow, new work looks first. A write that is then given up would claim its key for nobody.
+    if (this.rank === 'new' && !this.#hasLooked && clock.isSlow()) this.#call.extend(requestTimeoutMs)
+    this.#hasLooked = true
+    return this.#afresh(key, seen)
   }
 
   /**

@@ -231,6 +231,21 @@ describe.skipIf(dynamodbMissing)('the wall clock is set forward between two call
     expect(a.wire.sent.slice(1)).toEqual(sent)
   })
 
+  test('I11 where every answer is slow, and in time, the reads before a new lease leave its write enough', async () => {
+    const { world, process } = await stage()
+    const a = process({}, { requestTimeoutMs: 10_000, totalTimeoutMs: 10_000 })
+    let held = a.wire.hold('read')
+    const reply = acquire(a, 'A')
+    for (const next of ['read', 'lock.acquire', 'lock.release'] as const) {
+      const slow = held
+      await Promise.race([slow.arrived, reply])
+      held = a.wire.hold(next)
+      await world.advance(4500)
+      slow.letGo()
+    }
+    expect(await reply).toMatchObject({ outcome: 'acquired' })
+  })
+
   test('L3 a change of less than a minute does not make the next lease longer either', async () => {
     const { world, process } = await stage()
     const a = process()
