@@ -11,6 +11,8 @@ export interface Server extends CallSettings {
   readonly link: Link
   readonly clock: ServerClock
   readonly silence: Silence
+  /** The calls that wait with a large request, the oldest first. */
+  readonly uploads: Set<ServerCall>
 }
 
 /** Short, so that a call finds a server that has restarted. */
@@ -66,12 +68,14 @@ export class ServerCall extends Call {
 
   /** Sends one request and learns the time from its answer. A connection that says nothing for `silenceMs` is ended. */
   ask(kind: RequestKind, body: Uint8Array, silenceMs: number): Promise<Answer | Unanswered> {
-    const { link, clock } = this.#server
+    const { link, clock, uploads } = this.#server
     const sent = this.at
     this.onRequest()
+    if (body.byteLength > BLOCKING_BYTES) uploads.add(this)
     return new Promise((resolve) => {
       const giveUp = link.send(kind, body, (answer) => {
         stopWatching()
+        uploads.delete(this)
         if (answer.outcome !== 'unanswered' && answer.time) {
           const { earliest, latest } = answer.time
           clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: this.onAnswer() })
@@ -82,7 +86,10 @@ export class ServerCall extends Call {
         const cause = Object.assign(new Error('The answer took too long'), { code: 'ETIMEDOUT' })
         const wasSent = giveUp()
         resolve({ outcome: 'unanswered', cause, wasSent })
-        if (isSilent || (wasSent && body.byteLength > BLOCKING_BYTES)) link.reset(cause)
+        // One that has only waited behind another must not end it: that one may be getting through.
+        const [oldest] = uploads
+        uploads.delete(this)
+        if (isSilent || (wasSent && oldest === this)) link.reset(cause)
       })
     })
   }

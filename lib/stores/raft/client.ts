@@ -29,9 +29,9 @@ export class RaftClient implements Store {
   readonly runtime: Runtime
   readonly #server: Server
 
-  constructor(server: Omit<Server, 'clock' | 'silence'>) {
+  constructor(server: Omit<Server, 'clock' | 'silence' | 'uploads'>) {
     this.runtime = server.runtime
-    this.#server = { ...server, clock: new ServerClock(server.runtime.clock, 1), silence: new Silence() }
+    this.#server = { ...server, clock: new ServerClock(server.runtime.clock, 1), silence: new Silence(), uploads: new Set() }
   }
 
   now(at?: ClockReading): Interval {

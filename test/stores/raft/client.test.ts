@@ -56,29 +56,47 @@ test('I48 a standstill is no outage where the answer with the time is read befor
   expect(await world.run(released)).toMatchObject({ outcome: 'released' })
 })
 
+/** A server that acknowledges each chunk, and gets no request whole. */
+function acknowledging() {
+  const world = new World()
+  const reset = vi.fn()
+  const link: Link = {
+    name: 'server',
+    get heard() {
+      return world.now
+    },
+    send: () => () => true,
+    reset,
+  }
+  const runtime = world.client()
+  const shared = { link, clock: new ServerClock(runtime.clock, 1), silence: new Silence(), uploads: new Set<ServerCall>() }
+  const ask = (bytes: number, options = {}) =>
+    new ServerCall({ ...callSettings({ ...options, runtime }), ...shared }, {}).ask('execute', new Uint8Array(bytes), 1000)
+  return { world, reset, ask }
+}
+
 test.each([
   [3_000_000, 1],
   [100, 0],
 ])(
   'I11 a request of %i bytes that is given up ends %i connections: all others would wait behind a large one',
   async (bytes, ends) => {
-    const world = new World()
-    const reset = vi.fn()
-    const link: Link = {
-      name: 'server',
-      // It acknowledges each chunk.
-      get heard() {
-        return world.now
-      },
-      send: () => () => true,
-      reset,
-    }
-    const runtime = world.client()
-    const server = { ...callSettings({ runtime }), link, clock: new ServerClock(runtime.clock, 1), silence: new Silence() }
-    await world.run(new ServerCall(server, {}).ask('execute', new Uint8Array(bytes), 1000))
+    const { world, reset, ask } = acknowledging()
+    await world.run(ask(bytes))
     expect(reset).toHaveBeenCalledTimes(ends)
   },
 )
+
+test('I11 a large request that is given up behind an earlier one leaves it its connection, until that is given up too', async () => {
+  const { world, reset, ask } = acknowledging()
+  const first = ask(5_000_000, { totalTimeoutMs: 8000 })
+  await world.run(ask(300_000))
+  expect(reset).not.toHaveBeenCalled()
+  await world.run(first)
+  expect(reset).toHaveBeenCalledTimes(1)
+  await world.run(ask(300_000))
+  expect(reset).toHaveBeenCalledTimes(2)
+})
 
 function silentServer() {
   const world = new World()
