@@ -86,7 +86,8 @@ class Server implements Site, Surroundings {
   }
 
   async #open(address: string, signal: AbortSignal | undefined): Promise<Member> {
-    const { machine, waiters } = newState(systemRuntime.timer)
+    const state = newState(systemRuntime.timer)
+    const { machine } = state
     const observer: NodeObserver = {
       full: (_, neededBytes, shortage) => {
         this.lack = shortage && { shortage, neededBytes }
@@ -99,7 +100,7 @@ class Server implements Site, Surroundings {
     }
     const founding = { timeMs: systemClock.wall() }
     this.#folder = await openFolder(this.settings, { address, machine, observer, founding, onWaiting, signal }, this.transport)
-    return { node: this.#folder.node, machine, waiters }
+    return { ...state, node: this.#folder.node }
   }
 
   #serve(member: Member): Desk {

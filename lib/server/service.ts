@@ -1,6 +1,7 @@
 import type { MemberNode } from '../raft/node/member.ts'
 import { isOutOfMemory } from '../raft/node/memory.ts'
 import type { CommandOutcome } from '../raft/node/outcomes.ts'
+import type { Command } from '../records/command.ts'
 import type { RecordKey } from '../records/record.ts'
 import { exactly } from '../records/time.ts'
 import type { Timer } from '../runtime.ts'
@@ -15,6 +16,7 @@ import {
   textOf,
   type Wait,
 } from '../stores/raft/protocol.ts'
+import { commitTimeoutMs, LARGE_RESULT_BYTES, LargeResults } from './large-results.ts'
 import { RecordMachine } from './state/machine.ts'
 import { Waiters } from './waiters.ts'
 
@@ -22,6 +24,7 @@ export interface Member {
   readonly node: MemberNode
   readonly machine: RecordMachine
   readonly waiters: Waiters
+  readonly largeResults: LargeResults
 }
 
 /** The records, and those who wait for them. */
@@ -31,7 +34,7 @@ export function newState(timer: Timer): Omit<Member, 'node'> {
     const bytes = machine.get(key)
     return bytes && decodeRecord(bytes)
   })
-  return { machine, waiters }
+  return { machine, waiters, largeResults: new LargeResults() }
 }
 
 type Done = (answer: Answer) => void
@@ -57,16 +60,18 @@ export function serve(
 export const bare = (outcome: Outcome): Answer => ({ outcome, body: NO_BODY })
 
 /** What can't be read stays out of the log: there it would stop every member. */
-function execute({ node }: Member, body: Uint8Array, done: Done): void {
-  const refusal = refusalOf(body)
-  if (refusal) done(bare(refusal))
-  else node.submit(body, (submitted) => done(answerTo(submitted)))
+function execute({ node, largeResults }: Member, body: Uint8Array, done: Done): void {
+  const command = commandIn(body)
+  if (typeof command === 'string') return void done(bare(command))
+  const isLarge = command.type === 'once.complete' && body.length > LARGE_RESULT_BYTES
+  const answer = isLarge ? largeResults.add(command, node.term, done) : done
+  if (answer) node.submit(body, (submitted) => answer(answerTo(submitted)), isLarge ? commitTimeoutMs(body.length) : undefined)
 }
 
-function refusalOf(command: Uint8Array): Outcome | undefined {
+/** Or why it is refused. */
+function commandIn(request: Uint8Array): Command | Outcome {
   try {
-    decodeRequest(command)
-    return undefined
+    return decodeRequest(request).command
   } catch (error) {
     return isOutOfMemory(error) ? 'overloaded' : 'unreadable'
   }

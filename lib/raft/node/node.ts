@@ -171,6 +171,10 @@ export class RaftNode {
     return this.#office.hint
   }
 
+  get term(): number {
+    return this.#office.term
+  }
+
   /** For `Gate`, which decides whose messages count. */
   receive(message: PeerMessage): void {
     if (this.#stopped) return

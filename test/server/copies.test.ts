@@ -1,0 +1,63 @@
+import { expect, test, vi } from 'vitest'
+import type { CommandDone } from '../../lib/raft/node/outcomes.ts'
+import type { OnceComplete } from '../../lib/records/command.ts'
+import type { RecordKey } from '../../lib/records/record.ts'
+import { systemRuntime } from '../../lib/runtime.ts'
+import { bare, type Member, newState, serve } from '../../lib/server/service.ts'
+import { encodeRequest } from '../../lib/stores/raft/codec.ts'
+
+/** A leader whose followers are slow: it answers when the test says so. */
+function slowLeader() {
+  const submitted: { readonly done: CommandDone; readonly timeoutMs: number | undefined }[] = []
+  const submit = (_: Uint8Array, done: CommandDone, timeoutMs?: number) => void submitted.push({ done, timeoutMs })
+  const node = { id: 1, lead: 1, term: 1, submit }
+  const member = { ...newState(systemRuntime.timer), node } as unknown as Member
+  function complete(bytes: number, more: Partial<OnceComplete> = {}) {
+    const result = { form: 'value', codec: 'json', body: new Uint8Array(bytes) } as OnceComplete['result']
+    const command = { type: 'once.complete', key: 'once/pay/1' as RecordKey, owner: 'A', result, retainMs: 1, ...more } as const
+    const body = encodeRequest({ command, resent: submitted.length > 0, firstSentAtMs: 0, deadlineMs: submitted.length })
+    const done = vi.fn()
+    serve(member, { kind: 'execute', body }, done)
+    return done
+  }
+  return { node, submitted, complete }
+}
+
+test('I11 the copy of a large result stays out of the log, and gets the first one’s reply without its time', () => {
+  const { submitted, complete } = slowLeader()
+  const [first, copy] = [complete(5_000_000), complete(5_000_000)]
+  expect(submitted).toHaveLength(1)
+  const reply = Uint8Array.of(7)
+  submitted[0]?.done({ outcome: 'executed', reply, timeMs: 50, index: 1 as never })
+  expect(first).toHaveBeenCalledExactlyOnceWith({ outcome: 'done', body: reply, time: { earliest: 50, latest: 50 } })
+  expect(copy).toHaveBeenCalledExactlyOnceWith({ outcome: 'done', body: reply })
+})
+
+test('I11 the leader waits for a large result as long as two followers on a line of 4 Mbit/s need', () => {
+  const { submitted, complete } = slowLeader()
+  complete(5_000_000)
+  expect(submitted[0]?.timeoutMs).toBeGreaterThan(20_000)
+})
+
+test('I11 a copy goes into the log after the first has failed, and in a new term', () => {
+  const { node, submitted, complete } = slowLeader()
+  const [, copy] = [complete(100_000), complete(100_000)]
+  submitted[0]?.done({ outcome: 'unknown' })
+  expect(copy).toHaveBeenCalledExactlyOnceWith(bare('unknown'))
+  complete(100_000)
+  node.term++
+  complete(100_000)
+  expect(submitted).toHaveLength(3)
+})
+
+test.each([
+  ['another key', 100_000, { key: 'once/pay/2' as RecordKey }],
+  ['another owner', 100_000, { owner: 'B' }],
+  ['another token', 100_000, { token: 't' }],
+  ['the note in its place', 20, {}],
+])('I11 %s is no copy', (_, bytes, more) => {
+  const { submitted, complete } = slowLeader()
+  complete(100_000)
+  complete(bytes, more)
+  expect(submitted).toHaveLength(2)
+})
