@@ -162,7 +162,7 @@ export function refuseCallback(fn: { readonly length: number }, args: readonly u
   if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
-const CALLS_BACK = 'takes a callback. Wrap a function that returns a promise instead.'
+const CALLS_BACK = 'takes a callback. Wrap one that has no such parameter, and returns a promise.'
 
 /**
  * A rest parameter or a default value hides a callback from `length`: then it shows by what the function returns at once. Lambda on Node 22

@@ -1,3 +1,4 @@
+import { callable } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import type { OnEvent } from '../events.ts'
 import { anyOf, comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
@@ -29,7 +30,7 @@ export interface LeaderHandler {
   /**
    * Called whenever this process has become the leader. `signal` aborts when it leads no longer, or shall stop; it is not called
    * again before it has come to its end. If it returns early, the process goes on leading; if it throws, the process gives up, and
-   * the election ends for it.
+   * the election ends for it. A function that it returns is never called: clean up when `signal` aborts.
    */
   onLeading(lock: Lock, signal: AbortSignal): unknown
   /** Called as soon as the leadership is lost, while `onLeading` may still run. When both have ended, the process stands for election again. */
@@ -58,6 +59,8 @@ const LONGEST_TIMER_MS = 2_147_483_647
  * })
  */
 export async function electLeader(options: ElectionOptions, handler: LeaderHandler): Promise<void> {
+  callable('onLeading', handler?.onLeading ?? null, 'a function, in the second argument: electLeader(options, { onLeading })')
+  callable('onLost', handler.onLost)
   const { signal } = options
   const [request] = lockRequests({ ...lockSettings(options, 'electLeader'), waitMs: 0 }, options.key, undefined)
   let failures = 0

@@ -49,8 +49,7 @@ export interface SqliteRows extends Rows {
 }
 
 function opened(path: string | undefined): SqliteDatabase {
-  if (typeof path !== 'string' || /^(file:(\/\/)?([?#].*)?)?$/.test(path))
-    throw configInvalid('path', 'must be the name of a file.')
+  if (typeof path !== 'string' || nameIn(path) === '') throw configInvalid('path', 'must be the name of a file.')
   if (path.startsWith('sqlite:')) throw configInvalid('path', 'is a URL, and would name another file. Give it to openStore.')
   refuseMounted(path)
   const sqlite = process.getBuiltinModule('node:sqlite')
@@ -67,6 +66,12 @@ function opened(path: string | undefined): SqliteDatabase {
       `is ${path}: ${messageOf(error)}. Its folder must exist, and this process must be allowed to write there.`,
     )
   }
+}
+
+/** SQLite takes a URI too: https://www.sqlite.org/uri.html. Of an empty name it makes a private, temporary database. */
+function nameIn(path: string): string {
+  const inUri = /^file:(?:\/\/[^/]*)?([^?#]*)/.exec(path)?.[1]
+  return inUri === undefined ? path : (readable(() => decodeURIComponent(inUri)) ?? inUri)
 }
 
 let hasWarned = false
@@ -86,9 +91,7 @@ function warnOfLogReset(version = ''): void {
 
 /** The log lies beside the file. Containers that share only the file would each have records of their own, and SQLite can't tell. */
 function refuseMounted(path: string): void {
-  // SQLite takes a URI too: https://www.sqlite.org/uri.html
-  const inUri = /^file:(?:\/\/[^/]*)?([^?#]*)/.exec(path)?.[1]
-  const file = readable(() => realpathSync(inUri === undefined ? path : decodeURIComponent(inUri)))
+  const file = readable(() => realpathSync(nameIn(path)))
   if (!file) return
   const mounts = readable(() => readFileSync('/proc/self/mountinfo', 'utf8').split('\n')) ?? []
   // The fifth field is the mount point, with spaces in octal: proc_pid_mountinfo(5).

@@ -270,7 +270,8 @@ test('a wrong option is told at construction', () => {
   }
   expect(optionOf({})).toMatch(/^path: .*must be the name of a file/)
   // SQLite makes a private, temporary database of each.
-  for (const path of ['', 'file:', 'file://', 'file:?mode=rwc']) expect(optionOf({ path })).toMatch(/must be the name of a file/)
+  for (const path of ['', 'file:', 'file://', 'file:?mode=rwc', 'file://localhost'])
+    expect(optionOf({ path })).toMatch(/must be the name of a file/)
   expect(optionOf({ database: new DatabaseSync(':memory:') })).toMatch(/^database: /)
   expect(optionOf({ path: join(folder, 'missing/a.db') })).toMatch(/^path: .*Its folder must exist/)
   expect(optionOf({ path: 'postgres://ann:secret@db/shop' })).toMatch(/^path: (?!.*secret).*openStore/)

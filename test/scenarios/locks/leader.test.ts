@@ -30,6 +30,16 @@ function stand(one: Process, label: string, more: Partial<LeaderHandler> = {}): 
   return { stop: () => stopping.abort(), done, log }
 }
 
+test.each([
+  ['onLeading', () => undefined],
+  ['onLeading', undefined],
+  ['onLost', { onLeading: () => undefined, onLost: 'log' }],
+])('a handler with a wrong %s is refused before the lock is taken', async (option, handler) => {
+  const store = memoryStore()
+  await expect(electLeader({ store, key: 'office' }, handler as never)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option })
+  expect(await store.read(lockKey('office'))).toBeUndefined()
+})
+
 test('a leader leads for longer than a timer can wait, 25 days', async () => {
   const world = new World()
   const stopping = new AbortController()
