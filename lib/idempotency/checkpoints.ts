@@ -162,15 +162,15 @@ export class Checkpoints {
     let timing: Timing | undefined
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
-      timing = { ...this.#claim.startTiming(), patienceMs: this.#sparedMs() }
+      timing = this.#startSparing()
       const stored = await this.#send(name, text, timing)
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
       return stored === text ? undefined : stored
     } catch (error) {
-      if (isUnstorable(error)) await this.#saveInstead(name, NO_VALUE)
-      if (error instanceof InvariantError || lease.end) throw error
+      const failure = isUnstorable(error) ? await this.#saveInstead(name, NO_VALUE) : { error }
+      if (failure && (error instanceof InvariantError || lease.end)) throw failure.error
       this.#sendOn(name)
       this.#report('checkpoint-failed', timing ?? this.#claim.startTiming(), error)
       return undefined
@@ -199,12 +199,23 @@ export class Checkpoints {
     return this.#claim.lease.usableMs() / 4
   }
 
-  async #saveInstead(name: string, note: string): Promise<void> {
-    if (this.#claim.call.plan.onUnstorable === 'hold') await this.#send(name, note).catch(() => undefined) // `settle` sends it again
+  #startSparing(): Timing {
+    return { ...this.#claim.startTiming(), patienceMs: this.#sparedMs() }
+  }
+
+  /** Resolves to why the store has not taken it, or would not. `settle` sends it again. */
+  async #saveInstead(name: string, note: string): Promise<{ readonly error: unknown } | undefined> {
+    const { call, lease } = this.#claim
+    try {
+      if (call.plan.onUnstorable === 'hold') await this.#send(name, note, this.#startSparing())
+      return lease.end === 'lost' || lease.end === 'uncertain' ? { error: lease.endedError() } : undefined
+    } catch (error) {
+      return { error }
+    }
   }
 
   /** Resolves to the text that the record has now. */
-  async #send(name: string, text: string, timing: Timing = this.#claim.startTiming()): Promise<string> {
+  async #send(name: string, text: string, timing: Timing): Promise<string> {
     const { lease } = this.#claim
     const reply = await this.#claim
       .sendUntilAnswered(timing, (options) => this.#execute(name, text, options))

@@ -547,8 +547,8 @@ const bugs = {
     },
     {
       name: 'a checkpoint after a takeover does not throw',
-      find: 'if (error instanceof InvariantError || lease.end) throw error',
-      replace: 'if (error instanceof InvariantError) throw error',
+      find: '(error instanceof InvariantError || lease.end)) throw',
+      replace: 'error instanceof InvariantError) throw',
     },
     {
       name: 'a checkpoint that can’t be stored fails the attempt',

@@ -9,6 +9,7 @@ import {
   withIdempotency,
 } from 'alonce'
 import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, type Stage, stage, work } from '../idempotency/stage.ts'
 import { sent } from './stage.ts'
@@ -397,6 +398,30 @@ describe.each(backends)('recovery points on $name', (backend) => {
     await expect(s.world.run(first)).rejects.toBe(response)
     const next = withIdempotency(given, ({ checkpoint }) => checkpoint('charge', () => 'charged again'))
     expect(await s.world.run(outcome(next))).toMatchObject(expected)
+  })
+
+  test.each(['hold', 'retry'] as const)('such a step counts as done after timeoutMs too (%s)', async (onUnstorable) => {
+    const s = await stage(backend)
+    const a = await s.actorAtWork()
+    const given = { ...options(a), onUnstorable, timeoutMs: 2000 }
+    const late = () => sleep(a.client.timer, 2100).then(() => 1n)
+    const first = withIdempotency(given, ({ checkpoint }) => checkpoint('charge', late).then(() => 'paid'))
+    expect(await s.world.run(outcome(first))).toEqual({ value: 'paid' })
+    expect(await s.world.run(withIdempotency(given, () => 'charged again'))).toBe('paid')
+  })
+
+  test('I11 in an outage, the note for such a step leaves the next steps their time', async () => {
+    const s = await stage(backend)
+    const a = await s.actorAtWork()
+    const paid = withIdempotency({ ...options(a), leaseMs: 60_000, timeoutMs: 8000 }, async ({ checkpoint }) => {
+      await checkpoint('charge', () => {
+        a.wire.cut('throttle')
+        return 1n
+      })
+      a.wire.heal()
+      return checkpoint('book', () => 'booked')
+    })
+    expect(await s.world.run(outcome(paid))).toEqual({ value: 'booked' })
   })
 
   test('a step that has returned an Observable is not run again, also where its error is wrapped', async () => {
