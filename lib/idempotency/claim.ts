@@ -157,7 +157,7 @@ export class Delivery<R> {
       const patientMs = Math.min(PATIENCE_MS - awake.elapsedMs(now), startedAt.monotonic + patienceMs - now.monotonic)
       return call.limit.spareMs(Math.min(patientMs, lease.recordLeftMs(now)), now)
     }
-    const send = (sentAt = this.#now()): Promise<R> => this.#sendOnce(sentAt, call.limit.requestMs(sentAt))
+    const send = (sentAt = this.#now()): Promise<R> => this.#sendOnce(sentAt, call.limit.retryMs(startedAt, sentAt, PATIENCE_MS))
     return this.#repeat(leftMs, () => {
       if (this.#failures === 0) return send(startedAt)
       return isSentOn && isCongested(call.plan.store) ? this.#inTurn(send, leftMs(this.#now())) : send()

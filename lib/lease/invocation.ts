@@ -101,4 +101,14 @@ export class TimeLimit {
   requestMs(now: ClockReading): number | undefined {
     return this.isSet ? Math.max(MIN_REQUEST_MS, this.spareMs(Number.POSITIVE_INFINITY, now)) : undefined
   }
+
+  /**
+   * The same for one of several tries. It ends when the `first` would have, or `leastMs` after that began: each would else take most of
+   * what the last has left, and a busy process needs seconds to answer.
+   */
+  retryMs(first: ClockReading, now: ClockReading, leastMs: number): number | undefined {
+    if (!this.isSet) return undefined
+    const leftMs = Math.max(leastMs, this.spareMs(Number.POSITIVE_INFINITY, first)) - (now.monotonic - first.monotonic)
+    return Math.max(MIN_REQUEST_MS, this.spareMs(leftMs, now))
+  }
 }

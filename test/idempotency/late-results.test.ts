@@ -227,6 +227,24 @@ test('I11 on Lambda nothing follows the wait for a small result, so it leaves on
   expect(tookMs).toBeLessThan(27_000)
 })
 
+test('I11 and its last try must end by then too: a busy process needs seconds to notice, and to answer', async () => {
+  const { world, store } = stage((_key, wait) => wait(700).then(() => false))
+  const sinceMs = world.now
+  const endsMs: number[] = []
+  const execute: Store['execute'] = (command, options) => {
+    if (command.type === 'once.complete' && options?.timeoutMs) endsMs.push(world.now + options.timeoutMs - sinceMs)
+    return store.execute(command, options)
+  }
+  const context = { getRemainingTimeInMillis: () => 30_000 }
+  const options = { store: { ...store, execute }, operation: 'pay', key: 1, context, onEvent: () => undefined }
+  await whileBusy(
+    world,
+    withIdempotency(options, () => 'receipt'),
+  )
+  expect(endsMs.length).toBeGreaterThan(3)
+  expect(Math.max(...endsMs)).toBeLessThan(26_000)
+})
+
 test('I26 a large result leaves half of the invocation, which its note needs', async () => {
   const { world, store } = stage((_key, wait) => wait(700).then(() => false))
   let notedAtMs = 0
