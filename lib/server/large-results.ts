@@ -3,8 +3,8 @@ import type { Answer } from '../stores/raft/protocol.ts'
 
 type Done = (answer: Answer) => void
 
-/** From here on a result may take longer to the followers than its client waits. */
-export const LARGE_RESULT_BYTES = 65_536
+/** From here on a burst of results may take longer to the disks than their clients wait. */
+export const LARGE_RESULT_BYTES = 4096
 /** Two followers on one line of 4 Mbit/s. */
 const BYTES_PER_MS = 250
 /** As for any command. */

@@ -41,7 +41,7 @@ test('I11 the leader waits for a large result as long as two followers on a line
 
 test('I11 a copy goes into the log after the first has failed, and in a new term', () => {
   const { node, submitted, complete } = slowLeader()
-  const [, copy] = [complete(100_000), complete(100_000)]
+  const [, copy] = [complete(20_000), complete(20_000)]
   submitted[0]?.done({ outcome: 'unknown' })
   expect(copy).toHaveBeenCalledExactlyOnceWith(bare('unknown'))
   complete(100_000)
