@@ -1,10 +1,22 @@
-import { expect, test, vi } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import type { CommandDone } from '../../lib/raft/node/outcomes.ts'
 import type { OnceComplete } from '../../lib/records/command.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
 import { systemRuntime } from '../../lib/runtime.ts'
 import { bare, type Member, newState, serve } from '../../lib/server/service.ts'
-import { encodeRequest } from '../../lib/stores/raft/codec.ts'
+import { decodeReply, encodeRequest } from '../../lib/stores/raft/codec.ts'
+import { endpointAt } from '../../lib/stores/raft/endpoint.ts'
+import type { Answer } from '../../lib/stores/raft/protocol.ts'
+import { SocketLink } from '../../lib/stores/raft/socket-link.ts'
+import { embedded } from './running.ts'
+
+const KEY = 'once/pay/1' as RecordKey
+
+function completion(bytes: number, more: Partial<OnceComplete> = {}, resent = false): Uint8Array {
+  const result = { form: 'value', codec: 'json', body: new Uint8Array(bytes) } as const
+  const command = { type: 'once.complete', key: KEY, owner: 'A', result, retainMs: 60_000, ...more } as const
+  return encodeRequest({ command, resent, firstSentAtMs: undefined, deadlineMs: undefined })
+}
 
 /** A leader whose followers are slow: it answers when the test says so. */
 function slowLeader() {
@@ -13,9 +25,7 @@ function slowLeader() {
   const node = { id: 1, lead: 1, term: 1, submit }
   const member = { ...newState(systemRuntime.timer), node } as unknown as Member
   function complete(bytes: number, more: Partial<OnceComplete> = {}) {
-    const result = { form: 'value', codec: 'json', body: new Uint8Array(bytes) } as OnceComplete['result']
-    const command = { type: 'once.complete', key: 'once/pay/1' as RecordKey, owner: 'A', result, retainMs: 1, ...more } as const
-    const body = encodeRequest({ command, resent: submitted.length > 0, firstSentAtMs: 0, deadlineMs: submitted.length })
+    const body = completion(bytes, more, submitted.length > 0)
     const done = vi.fn()
     serve(member, { kind: 'execute', body }, done)
     return done
@@ -60,4 +70,16 @@ test.each([
   complete(100_000)
   complete(bytes, more)
   expect(submitted).toHaveLength(2)
+})
+
+test('I11 a server answers a result and its copy, which arrive together, by one command', async () => {
+  const { address, store } = await embedded()
+  await store.execute({ type: 'once.begin', key: KEY, owner: 'A', leaseMs: 60_000, retainMs: 60_000 })
+  const link = new SocketLink(endpointAt(address, {}), () => undefined)
+  onTestFinished(() => link.reset(new Error('The test is over')))
+  const send = (resent: boolean) => new Promise((resolve) => link.send('execute', completion(5000, {}, resent), resolve))
+  const answers = (await Promise.all([send(false), send(true)])) as Answer[]
+  expect(answers.map(({ body }) => decodeReply(body))).toEqual([{ outcome: 'completed' }, { outcome: 'completed' }])
+  expect(answers.map(({ time }) => time !== undefined)).toEqual([true, false])
+  expect(await store.read(KEY)).toMatchObject({ result: { body: { length: 5000 } } })
 })
