@@ -174,22 +174,9 @@ export function unprotectedHandle(plan: Plan, key: RecordKey | undefined): Opera
     isProtected: false,
     downstreamKey: (name) => downstreamKeyOf({ record, epoch: 0, name: checkedName(name) }),
     extend: async () => undefined,
-    checkpoint: unrecordedSteps(),
+    checkpoint: (_name, fn) => resultOf(fn),
     transact: refuse,
     complete: async (result) => result,
-  }
-}
-
-/** Remembered for this call only: its function may try its steps in a loop. */
-function unrecordedSteps(): Operation['checkpoint'] {
-  const steps = new Map<string, Promise<unknown>>()
-  return <T>(name: string, fn: () => T) => {
-    const forget = (error: unknown): never => {
-      steps.delete(name)
-      throw error
-    }
-    if (!steps.has(name)) steps.set(name, resultOf(fn).catch(forget))
-    return steps.get(name) as Promise<Awaited<T>>
   }
 }
 

@@ -533,19 +533,6 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(a.wire.sent).toEqual([])
   })
 
-  test('within its own call it takes a step once, and again only after a failure', async () => {
-    const s = await stage(backend)
-    const taken: string[] = []
-    const book = () => (taken.push('book') < 4 ? Promise.reject(new Error('busy')) : 'booked')
-    const given = { ...options(s.actor()), key: undefined, onMissingKey: 'run-unprotected' } as const
-    const call = withIdempotency(given, async ({ checkpoint }) => {
-      const once = () => checkpoint('charge', () => taken.push('charge')).then(() => checkpoint('book', book))
-      return once().catch(once).catch(once)
-    })
-    expect(await s.world.run(call)).toBe('booked')
-    expect(taken).toEqual(['charge', 'book', 'book', 'book'])
-  })
-
   test('a completed operation leaves no checkpoint behind', async () => {
     const s = await stage(backend)
     await s.world.run(withIdempotency(options(s.actor()), (operation) => operation.checkpoint('step', () => 1)))
