@@ -1,5 +1,5 @@
 import type { AsyncLocalStorage } from 'node:async_hooks'
-import { hasMethod, readable, refuseGenerator } from '../check.ts'
+import { hasMethod, hasRun, readable, refuseGenerator } from '../check.ts'
 import { AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
 import { keepingAlive } from '../runtime.ts'
@@ -59,8 +59,8 @@ const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 
 /** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
 export function saysNotNow(error: unknown): boolean {
-  const all: unknown[] = error instanceof AggregateError && error.errors.length > 0 ? error.errors : [error]
-  return all.every((one) => isAlonceError(one) || (one instanceof Error && ABORTS.includes(one.name)))
+  if (error instanceof AggregateError && error.errors.length > 0) return error.errors.every(saysNotNow)
+  return isAlonceError(error) ? !hasRun(error) : error instanceof Error && ABORTS.includes(error.name)
 }
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */

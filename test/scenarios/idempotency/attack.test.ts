@@ -514,8 +514,11 @@ describe.each(backends)('on $name', (backend) => {
     expect(await charge(() => 'paid')).toEqual({ value: 'paid' })
   })
 
+  const hasRun = new AlonceError('CONFIG_INVALID', 'The function has run', { maybeApplied: true })
   test.each([
     ['that say "not now" is no final error', [], { value: 'paid' }],
+    ['within another is none either', [new AggregateError([AbortSignal.abort().reason])], { value: 'paid' }],
+    ['that says "it has run" is final', [hasRun], { error: { name: 'AggregateError' } }],
     ['with a refusal among them is final', [new Error('declined')], { error: { name: 'AggregateError' } }],
   ])('I45 an AggregateError of failures %s', async (_, others, second) => {
     const s = await stage(backend)
