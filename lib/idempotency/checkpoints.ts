@@ -33,6 +33,8 @@ export class Checkpoints {
   readonly #stored: Map<string, string>
   /** What this attempt is running, or has run and could not store. */
   readonly #own = new Map<string, Promise<unknown>>()
+  /** The texts of those that have run, whatever the store has said. */
+  readonly #encoded = new Map<string, string>()
   /** Each resolves when its step has ended. */
   readonly #underWay = new Set<Promise<unknown>>()
   /** What the store has not taken. */
@@ -72,7 +74,8 @@ export class Checkpoints {
     if (own !== undefined && outer.includes(id)) throw withinItself(name)
     const value = own && (await own)
     // Made anew, as for a later attempt: what the code has done to the first value is not in it.
-    if (this.#stored.has(name)) return (await this.#read(name)) as Awaited<T>
+    const text = this.#stored.get(name) ?? (own && this.#encoded.get(name))
+    if (text !== undefined) return (await this.#decode(text)) as Awaited<T>
     if (own !== undefined) return value as Awaited<T>
     // A step that is under way comes to its end, with those within it.
     const isWithin = outer.some((step) => step.startsWith(owner))
@@ -128,10 +131,6 @@ export class Checkpoints {
     return Object.fromEntries(await Promise.all(entries))
   }
 
-  async #read(name: string): Promise<unknown> {
-    return this.#decode(this.#stored.get(name) ?? '')
-  }
-
   async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
     const value = await resultOf(fn).catch(async (error) => {
       if (this.#claim.call.plan.hold) {
@@ -162,6 +161,7 @@ export class Checkpoints {
     let timing: Timing | undefined
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
+      this.#encoded.set(name, text)
       timing = this.#startSparing()
       const stored = await this.#send(name, text, timing)
       this.#report('checkpointed', timing)

@@ -542,8 +542,8 @@ const bugs = {
   'idempotency/checkpoints.ts': [
     {
       name: 'the next attempt runs a finished checkpoint again',
-      find: 'if (this.#stored.has(name)) return (await this.#read(name)) as Awaited<T>',
-      replace: '',
+      find: 'this.#stored.get(name) ?? (own && this.#encoded.get(name))',
+      replace: 'own && this.#encoded.get(name)',
     },
     {
       name: 'a checkpoint after a takeover does not throw',

@@ -8,6 +8,23 @@ import { overriding } from '../locks/distant.ts'
 const never = new Promise<never>(() => undefined)
 
 describe.each(backends)('a checkpoint that an outage has missed, on $name', (backend) => {
+  test('I11 the next turn of a loop gets its value anew, without what the code has done to the first', async () => {
+    const s = await stage(backend)
+    const a = await s.actorAtWork()
+    const quoted = withIdempotency({ store: a.store, operation: 'order', key: 1, onEvent: a.onEvent }, async ({ checkpoint }) => {
+      const quote = () =>
+        checkpoint('quote', () => {
+          a.wire.cut('throttle')
+          return { cents: 1000 }
+        })
+      ;(await quote()).cents += 190
+      a.wire.heal()
+      return (await quote()).cents
+    })
+    expect(await s.world.run(quoted)).toBe(1000)
+    expect(a.named('checkpoint-failed')).toHaveLength(1)
+  })
+
   test('I11 it is stored once the store answers again: the next attempt decides alike', async () => {
     const s = await stage(backend)
     const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
