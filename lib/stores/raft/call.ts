@@ -44,6 +44,7 @@ export class ServerCall extends Call {
   #failingSinceMs: number | undefined
   #failures = 0
   #excusableBytes = MAX_RESULT_BYTES
+  #hasMetUpload = false
 
   /** `retryMs`: for how long after its first failure it tries again. */
   constructor(server: Server, options: SendOptions, retryMs: number = Number.POSITIVE_INFINITY) {
@@ -52,9 +53,9 @@ export class ServerCall extends Call {
     this.#retryMs = retryMs
   }
 
-  /** A large answer has filled the line while this call waited. */
-  get hasMetDownload(): boolean {
-    return this.#excusableBytes < MAX_RESULT_BYTES
+  /** A large answer or request has filled the line while this call waited. */
+  get hasMetTransfer(): boolean {
+    return this.#hasMetUpload || this.#excusableBytes < MAX_RESULT_BYTES
   }
 
   /** Asks what changes nothing, until it is answered. @throws AlonceError */
@@ -96,13 +97,14 @@ export class ServerCall extends Call {
 
   /** A connection loses no single request. So while anything arrives, to wait is better than to send again. */
   #watch(silenceMs: number, onTimeout: (isSilent: boolean) => void): () => void {
-    const { link, silence } = this.#server
+    const { link, silence, uploads } = this.#server
     let settle: (nowMs: number) => void
     const wait = (heard: number, isExcused: boolean): void => {
       const quiet = { fromMs: this.at.monotonic, forMs: Math.max(1, Math.min(silenceMs, this.remainingMs)) }
       const { downloadedBytes = 0 } = link
       settle = this.limit(quiet.forMs, (isHeldUp) => {
         this.#excuseDownload(downloadedBytes)
+        this.#hasMetUpload ||= link.heard !== heard && uploads.size > 0
         if (isHeldUp && !isExcused) wait(link.heard, true)
         else if (link.heard !== heard && this.remainingMs > 0) wait(link.heard, false)
         else onTimeout(link.heard === heard && silence.isTooLong(heard, quiet, silenceMs))

@@ -63,7 +63,7 @@ export class RaftClient implements Store {
         options.onCopy?.()
       }
       const failure = reply ? { outcome: reply.refused, retryAfterMs: reply.retryAfterMs } : (answer as Failure)
-      if ((reply && reply.refused !== 'expired') || answer.outcome === 'disk-full' || call.hasMetDownload) key = command.key
+      if ((reply && reply.refused !== 'expired') || answer.outcome === 'disk-full' || call.hasMetTransfer) key = command.key
       await call.pauseAfter({ ...failure, key })
     }
   }

@@ -33,6 +33,29 @@ test.each([
   expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe(expected)
 })
 
+test.each([
+  ['takes', 'STORE_UNAVAILABLE'],
+  ['is silent beside', 'ran'],
+])('I33 while the server %s a large result, a call that may run unprotected gets: %s', async (state, expected) => {
+  const world = new World()
+  const link: Link = {
+    name: 'server',
+    get heard() {
+      return state === 'takes' ? world.now : 0
+    },
+    send: (kind, _body, done) => {
+      if (kind === 'read') queueMicrotask(() => done({ outcome: 'done', time: exactly(world.now), body: NO_BODY }))
+      return () => true
+    },
+    reset: () => undefined,
+  }
+  const store = new RaftClient({ ...callSettings({ runtime: world.client() }), link })
+  const result = { form: 'value', codec: 'json', body: new Uint8Array(5_000_000) } as const
+  store.execute({ type: 'once.complete', key: 'once/pay/2' as RecordKey, owner: 'A', result, retainMs: 1 }).catch(String)
+  const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe(expected)
+})
+
 test('I48 a standstill is no outage where the answer with the time is read before any timer fires', async () => {
   const world = new World()
   const runtime = world.client()
