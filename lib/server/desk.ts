@@ -10,6 +10,8 @@ import { type ServerStatus, type Surroundings, statusOf } from './status.ts'
 /** Shorter than a client's patience. */
 const PAUSE_MS = 2000
 const DRAIN_STEP_MS = 5
+/** By then the member has answered every command but large ones. Their clients send them to the next leader. */
+const MAX_DRAIN_MS = 6000
 
 /** Where a running member meets its clients. */
 export class Desk {
@@ -92,9 +94,9 @@ export class Desk {
   /** Takes no more requests, answers those that it has, and hands its leadership over. */
   async close(): Promise<void> {
     this.#isClosed = true
-    // The member answers every command by its deadline.
+    const untilMs = systemClock.monotonic() + MAX_DRAIN_MS
     do await sleep(systemRuntime.timer, DRAIN_STEP_MS)
-    while (this.#commandsUnderWay > 0)
+    while (this.#commandsUnderWay > 0 && systemClock.monotonic() < untilMs)
     await handOver(this.member.node, systemRuntime.timer)
     this.connections.dropAll()
   }

@@ -16,7 +16,7 @@ import {
   textOf,
   type Wait,
 } from '../stores/raft/protocol.ts'
-import { commitTimeoutMs, LARGE_RESULT_BYTES, LargeResults } from './large-results.ts'
+import { Copies, commitTimeoutMs } from './copies.ts'
 import { RecordMachine } from './state/machine.ts'
 import { Waiters } from './waiters.ts'
 
@@ -24,7 +24,7 @@ export interface Member {
   readonly node: MemberNode
   readonly machine: RecordMachine
   readonly waiters: Waiters
-  readonly largeResults: LargeResults
+  readonly copies: Copies
 }
 
 /** The records, and those who wait for them. */
@@ -34,7 +34,7 @@ export function newState(timer: Timer): Omit<Member, 'node'> {
     const bytes = machine.get(key)
     return bytes && decodeRecord(bytes)
   })
-  return { machine, waiters, largeResults: new LargeResults() }
+  return { machine, waiters, copies: new Copies() }
 }
 
 type Done = (answer: Answer) => void
@@ -60,12 +60,11 @@ export function serve(
 export const bare = (outcome: Outcome): Answer => ({ outcome, body: NO_BODY })
 
 /** What can't be read stays out of the log: there it would stop every member. */
-function execute({ node, largeResults }: Member, body: Uint8Array, done: Done): void {
+function execute({ node, copies }: Member, body: Uint8Array, done: Done): void {
   const command = commandIn(body)
   if (typeof command === 'string') return void done(bare(command))
-  const isLarge = command.type === 'once.complete' && body.length > LARGE_RESULT_BYTES
-  const answer = isLarge ? largeResults.add(command, node.term, done) : done
-  if (answer) node.submit(body, (submitted) => answer(answerTo(submitted)), isLarge ? commitTimeoutMs(body.length) : undefined)
+  const answer = copies.admit(command, node.term, done)
+  if (answer) node.submit(body, (submitted) => answer(answerTo(submitted)), commitTimeoutMs(body.length))
 }
 
 /** Or why it is refused. */

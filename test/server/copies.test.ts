@@ -24,13 +24,13 @@ function slowLeader() {
   const submit = (_: Uint8Array, done: CommandDone, timeoutMs?: number) => void submitted.push({ done, timeoutMs })
   const node = { id: 1, lead: 1, term: 1, submit }
   const member = { ...newState(systemRuntime.timer), node } as unknown as Member
-  function complete(bytes: number, more: Partial<OnceComplete> = {}) {
-    const body = completion(bytes, more, submitted.length > 0)
+  const complete = (bytes: number, more: Partial<OnceComplete> = {}) => send(completion(bytes, more, submitted.length > 0))
+  function send(body: Uint8Array) {
     const done = vi.fn()
     serve(member, { kind: 'execute', body }, done)
     return done
   }
-  return { node, submitted, complete }
+  return { node, submitted, complete, send }
 }
 
 test('I11 the copy of a large result stays out of the log, and gets the first one’s reply without its time', () => {
@@ -43,11 +43,14 @@ test('I11 the copy of a large result stays out of the log, and gets the first on
   expect(copy).toHaveBeenCalledExactlyOnceWith({ outcome: 'done', body: reply })
 })
 
-test('I11 the leader waits for a large result as long as two followers on a line of 4 Mbit/s need', () => {
-  const { submitted, complete } = slowLeader()
-  complete(5_000_000)
-  expect(submitted[0]?.timeoutMs).toBeGreaterThan(20_000)
-})
+test.each([5_000_000, 20_000])(
+  'I11 the leader waits long for %i bytes, which may be behind others: then a copy gets in',
+  (bytes) => {
+    const { submitted, complete } = slowLeader()
+    complete(bytes)
+    expect(submitted[0]?.timeoutMs).toBeGreaterThan(20_000)
+  },
+)
 
 test('I11 a copy goes into the log after the first has failed, and in a new term', () => {
   const { node, submitted, complete } = slowLeader()
@@ -70,6 +73,19 @@ test.each([
   complete(100_000)
   complete(bytes, more)
   expect(submitted).toHaveLength(2)
+})
+
+test.each([
+  [1, 'quote', 'a'],
+  [2, 'invoice', 'a'],
+  [2, 'quote', 'b'],
+])('I11 a large step, and then one more, put %i into the log: %s, of "%s"', (count, ...second) => {
+  const { submitted, send } = slowLeader()
+  for (const [name = '', letter = ''] of [['quote', 'a'], second]) {
+    const command = { type: 'once.checkpoint', key: KEY, owner: 'A', name, value: letter.repeat(200_000) } as const
+    send(encodeRequest({ command, resent: true, firstSentAtMs: 0, deadlineMs: undefined }))
+  }
+  expect(submitted).toHaveLength(count)
 })
 
 test('I11 a server answers a result and its copy, which arrive together, by one command', async () => {
