@@ -211,13 +211,13 @@ test.each([
   },
 )
 
-test('I11 where every answer is slow, and in time, the look before a new lease leaves its write enough', async () => {
+test.each([3000, 4500])('I11 where every answer takes %i ms, the look before a new lease leaves its write time', async (ms) => {
   const world = new World()
   const runtime = world.client()
   const real = new MemoryRows(() => world.now)
-  const slowly = <A>(answer: Promise<A>) => sleep(runtime.timer, 5500).then(() => answer)
+  const slowly = <A>(answer: Promise<A>) => sleep(runtime.timer, ms).then(() => answer)
   const rows: Rows = { name: 'rows', load: (key) => slowly(real.load(key)), swap: (...given) => slowly(real.swap(...given)) }
-  const store = rowStore(rows, { requestTimeoutMs: 10_000, runtime })
+  const store = rowStore(rows, { requestTimeoutMs: 5000, runtime })
   for (const name of ['first', 'second'])
     expect(await world.run(store.execute(acquire(name, { key: lockKey(name) })))).toMatchObject({ outcome: 'acquired' })
 })

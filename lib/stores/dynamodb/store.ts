@@ -141,12 +141,13 @@ class DynamoDBStore implements Store {
   }
 
   async #readFirst(key: RecordKey, call: Call): Promise<Seen> {
+    const since = call.at
     const read = this.#head(key, call).read()
     const ignored = (): void => undefined
-    this.#firstRead = { since: call.at, over: read.then(ignored, ignored) }
+    this.#firstRead = { since, over: read.then(ignored, ignored) }
     const record = await read
     // Where all answers are slow, the write still needs its time: given up, it would claim its key for nobody.
-    if (!this.#isClear(call)) call.extend(this.#settings.requestTimeoutMs)
+    call.extend(Math.min(call.at.monotonic - since.monotonic, this.#settings.requestTimeoutMs))
     return { record }
   }
 

@@ -126,8 +126,8 @@ export class RowsCall {
   async load(key: string): Promise<Seen> {
     const seen = await this.ask((rows) => rows.load(key))
     const { clock, requestTimeoutMs } = this.#connection
-    // Where all answers are slow, new work looks first. A write that is then given up would claim its key for nobody.
-    if (this.rank === 'new' && !this.#hasLooked && clock.isSlow()) this.#call.extend(requestTimeoutMs)
+    // Where all answers are slow, the write still needs its time: given up, it would claim its key for nobody.
+    if (this.rank === 'new' && !this.#hasLooked) this.#call.extend(Math.min(clock.roundTripMs, requestTimeoutMs))
     this.#hasLooked = true
     return this.#afresh(key, seen)
   }

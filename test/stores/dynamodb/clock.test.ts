@@ -231,16 +231,19 @@ describe.skipIf(dynamodbMissing)('the wall clock is set forward between two call
     expect(a.wire.sent.slice(1)).toEqual(sent)
   })
 
-  test('I11 where every answer is slow, and in time, the reads before a new lease leave its write enough', async () => {
+  test.each([
+    [3000, ['lock.acquire']],
+    [4500, ['read', 'lock.acquire']],
+  ] as const)('I11 where every answer takes %i ms, the reads before a new lease leave its write time', async (ms, later) => {
     const { world, process } = await stage()
-    const a = process({}, { requestTimeoutMs: 10_000, totalTimeoutMs: 10_000 })
+    const a = process({}, { requestTimeoutMs: 5000, totalTimeoutMs: 5000 })
     let held = a.wire.hold('read')
     const reply = acquire(a, 'A')
-    for (const next of ['read', 'lock.acquire', 'lock.release'] as const) {
+    for (const next of [...later, 'lock.release'] as const) {
       const slow = held
       await Promise.race([slow.arrived, reply])
       held = a.wire.hold(next)
-      await world.advance(4500)
+      await world.advance(ms)
       slow.letGo()
     }
     expect(await reply).toMatchObject({ outcome: 'acquired' })
