@@ -60,7 +60,7 @@ const LONGEST_TIMER_MS = 2_147_483_647
  */
 export async function electLeader(options: ElectionOptions, handler: LeaderHandler): Promise<void> {
   callable('onLeading', handler?.onLeading ?? null, 'a function, in the second argument: electLeader(options, { onLeading })')
-  callable('onLost', handler.onLost)
+  callable('onLost', handler.onLost ?? undefined)
   const { signal } = options
   const [request] = lockRequests({ ...lockSettings(options, 'electLeader'), waitMs: 0 }, options.key, undefined)
   let failures = 0
