@@ -6,20 +6,18 @@ import type { CallSettings } from '../call-options.ts'
 import type { ServerClock } from '../server-clock.ts'
 import { type Answer, BYTES_PER_MS, type Link, MAX_RESULT_BYTES, type RequestKind, type Unanswered } from './protocol.ts'
 import { type Failure, failureError } from './refusals.ts'
+import type { Uploads } from './uploads.ts'
 
 export interface Server extends CallSettings {
   readonly link: Link
   readonly clock: ServerClock
   readonly silence: Silence
-  /** The calls that wait with a large request, the oldest first. */
-  readonly uploads: Set<ServerCall>
+  readonly uploads: Uploads
 }
 
 /** Short, so that a call finds a server that has restarted. */
 const FAILURE_MS = [25, 400] as const
 const MIN_PAUSE_MS = 5
-/** What is given up stays in the socket, and all later requests would wait behind it until they are too late as well. */
-const BLOCKING_BYTES = 250_000
 
 /**
  * Calls that have little time left tell a silence only together. If each ended the connection by itself, a busy process would never get
@@ -72,11 +70,11 @@ export class ServerCall extends Call {
     const { link, clock, uploads } = this.#server
     const sent = this.at
     this.onRequest()
-    if (body.byteLength > BLOCKING_BYTES) uploads.add(this)
+    uploads.add(this, body.byteLength)
     return new Promise((resolve) => {
       const giveUp = link.send(kind, body, (answer) => {
         stopWatching()
-        uploads.delete(this)
+        uploads.answered(this)
         if (answer.outcome !== 'unanswered' && answer.time) {
           const { earliest, latest } = answer.time
           clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: this.onAnswer() })
@@ -87,10 +85,7 @@ export class ServerCall extends Call {
         const cause = Object.assign(new Error('The answer took too long'), { code: 'ETIMEDOUT' })
         const wasSent = giveUp()
         resolve({ outcome: 'unanswered', cause, wasSent })
-        // One that has only waited behind another must not end it: that one may be getting through.
-        const [oldest] = uploads
-        uploads.delete(this)
-        if (isSilent || (wasSent && oldest === this)) link.reset(cause)
+        if (uploads.giveUp(this, wasSent ? body.byteLength : 0) || isSilent) link.reset(cause)
       })
     })
   }
@@ -104,7 +99,7 @@ export class ServerCall extends Call {
       const { downloadedBytes = 0 } = link
       settle = this.limit(quiet.forMs, (isHeldUp) => {
         this.#excuseDownload(downloadedBytes)
-        this.#hasMetUpload ||= link.heard !== heard && uploads.size > 0
+        this.#hasMetUpload ||= link.heard !== heard && uploads.hasLarge
         if (isHeldUp && !isExcused) wait(link.heard, true)
         else if (link.heard !== heard && this.remainingMs > 0) wait(link.heard, false)
         else onTimeout(link.heard === heard && silence.isTooLong(heard, quiet, silenceMs))

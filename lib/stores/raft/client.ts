@@ -18,6 +18,7 @@ import {
   textOf,
 } from './protocol.ts'
 import type { Failure } from './refusals.ts'
+import { Uploads } from './uploads.ts'
 
 /** A command says when it was first sent. After this long we no longer know the cluster's time well enough for that. */
 const MAX_CLOCK_AGE_MS = 60_000
@@ -31,7 +32,7 @@ export class RaftClient implements Store {
 
   constructor(server: Omit<Server, 'clock' | 'silence' | 'uploads'>) {
     this.runtime = server.runtime
-    this.#server = { ...server, clock: new ServerClock(server.runtime.clock, 1), silence: new Silence(), uploads: new Set() }
+    this.#server = { ...server, clock: new ServerClock(server.runtime.clock, 1), silence: new Silence(), uploads: new Uploads() }
   }
 
   now(at?: ClockReading): Interval {

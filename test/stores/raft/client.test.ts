@@ -7,6 +7,7 @@ import { ServerCall, Silence } from '../../../lib/stores/raft/call.ts'
 import { RaftClient } from '../../../lib/stores/raft/client.ts'
 import { encodeReply } from '../../../lib/stores/raft/codec.ts'
 import { type Link, NO_BODY } from '../../../lib/stores/raft/protocol.ts'
+import { Uploads } from '../../../lib/stores/raft/uploads.ts'
 import { ServerClock } from '../../../lib/stores/server-clock.ts'
 import { World } from '../../support/world.ts'
 
@@ -92,7 +93,7 @@ function acknowledging() {
     reset,
   }
   const runtime = world.client()
-  const shared = { link, clock: new ServerClock(runtime.clock, 1), silence: new Silence(), uploads: new Set<ServerCall>() }
+  const shared = { link, clock: new ServerClock(runtime.clock, 1), silence: new Silence(), uploads: new Uploads() }
   const ask = (bytes: number, options = {}) =>
     new ServerCall({ ...callSettings({ ...options, runtime }), ...shared }, {}).ask('execute', new Uint8Array(bytes), 1000)
   return { world, reset, ask }
@@ -119,6 +120,16 @@ test('I11 a large request that is given up behind an earlier one leaves it its c
   expect(reset).toHaveBeenCalledTimes(1)
   await world.run(ask(300_000))
   expect(reset).toHaveBeenCalledTimes(2)
+})
+
+test('I11 so do smaller ones that are given up, when they are as large together', async () => {
+  const { world, reset, ask } = acknowledging()
+  const resets: number[] = []
+  for (let count = 0; count < 4; count++) {
+    await world.run(ask(100_000))
+    resets.push(reset.mock.calls.length)
+  }
+  expect(resets).toEqual([0, 0, 1, 1])
 })
 
 function silentServer() {
