@@ -146,6 +146,20 @@ test.each(['postgres', 'redis'])('I33 a large row of %s that fills the line is n
   expect(await charge()).toBe('ran')
 })
 
+test('I33 nor is it one for another store on the same client', async () => {
+  const world = new World()
+  let requests = 0
+  const sendCommand = (parts: string[]) =>
+    requests++ === 0 ? Promise.resolve([parts.at(-1), world.now, 2]) : new Promise(() => undefined)
+  const [client, runtime] = [{ sendCommand }, world.client()]
+  for (const prefix of ['a:', 'b:']) {
+    const store = rowStore(redisRows({ client, prefix }), { runtime })
+    expect(await world.run(withIdempotency({ ...UNPROTECTED, store }, () => 'ran').catch(({ code }) => code))).toBe(
+      'STORE_UNAVAILABLE',
+    )
+  }
+})
+
 test('I33 a quorum’s key on which others always come first is no outage; a silent majority is', async () => {
   const world = new World()
   let isAway = false

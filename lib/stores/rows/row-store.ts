@@ -67,6 +67,7 @@ interface Limits {
   readonly runtime: Runtime
   readonly line: Line
   readonly backlog: Backlog
+  readonly activity: Activity
 }
 
 const limitsByQueue = /* @__PURE__ */ new WeakMap<object, Limits>()
@@ -75,7 +76,10 @@ const limitsByQueue = /* @__PURE__ */ new WeakMap<object, Limits>()
 function limitsOf(rows: Rows, runtime: Runtime): Limits {
   const queue: object = Object(rows.queue)
   const known = limitsByQueue.get(queue)
-  const limits = known?.runtime === runtime ? known : { runtime, line: new Line(), backlog: new Backlog() }
+  const limits =
+    known?.runtime === runtime
+      ? known
+      : { runtime, line: new Line(), backlog: new Backlog(), activity: new Activity(runtime.clock) }
   limitsByQueue.set(queue, limits)
   return limits
 }
@@ -105,9 +109,8 @@ class RowStore implements Store {
       maxRetainMs: rows.maxRetainMs,
     }
     this.runtime = runtime
-    const activity = new Activity(runtime.clock)
+    const { line, backlog, activity } = limitsOf(rows, runtime)
     rows.watch?.((rest) => activity.note(rest))
-    const { line, backlog } = limitsOf(rows, runtime)
     this.#line = line
     this.#connection = { rows, clock, activity, backlog, ...settings }
     this.#seen = new LastSeen(rows.followsCaller ?? true)
