@@ -124,12 +124,13 @@ export class LargeValues {
       if (ttl < ttlSeconds(purgeAtMs)) await this.#write(bytes, { key, prefix, purgeAtMs, call })
       return [name, text]
     }
-    const entries = await Promise.all(Object.entries(reply.checkpoints).map(load))
+    const entries: [string, string][] = []
+    for (const group of inGroups(Object.entries(reply.checkpoints))) entries.push(...(await Promise.all(group.map(load))))
     return { ...reply, checkpoints: Object.fromEntries(entries) }
   }
 
   async #readCheckpoint(key: RecordKey, value: string, call: Call) {
-    const pointer = JSON.parse(value.slice(POINTER.length)) as ResultPointer
+    const pointer = pointerIn(value)
     const prefix = prefixOf('checkpoint', pointer)
     const { bytes, ttl } = await this.#read(key, prefix, { pointer, call })
     return { text: Buffer.from(bytes).toString(), bytes, prefix, ttl }
@@ -230,3 +231,21 @@ const damaged = (key: RecordKey, found: string): AlonceError =>
     `A stored result or checkpoint of "${key}" is damaged (${found}). Nothing was run. Find out what was done, then forget the record.`,
     { key },
   )
+
+const pointerIn = (value: string): ResultPointer => JSON.parse(value.slice(POINTER.length))
+
+/** Of no more bytes than one part: those that are sent together share the line, and each has time for its own bytes only. */
+function inGroups(checkpoints: readonly [string, string][]): [string, string][][] {
+  const groups: [string, string][][] = []
+  let sum = Number.POSITIVE_INFINITY
+  for (const checkpoint of checkpoints) {
+    const bytes = isPointer(checkpoint[1]) ? pointerIn(checkpoint[1]).bytes : 0
+    sum += bytes
+    if (sum > PART_BYTES) {
+      groups.push([])
+      sum = bytes
+    }
+    groups.at(-1)?.push(checkpoint)
+  }
+  return groups
+}

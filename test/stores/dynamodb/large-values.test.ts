@@ -136,6 +136,29 @@ describe.skipIf(dynamodbMissing)('results on DynamoDB', () => {
 })
 
 describe.skipIf(dynamodbMissing)('checkpoints on DynamoDB', () => {
+  test.each([
+    [1000, 3],
+    [250_000, 1],
+  ])(
+    'I11 of three steps of %i bytes, a later attempt reads %i at once: each has time for its own bytes only',
+    async (bytes, count) => {
+      const { world, store, wire } = await stage()
+      const steps = Object.fromEntries([...'abc'].map((name) => [name, name.repeat(bytes)]))
+      await begin(store, 'A')
+      for (const [name, value] of Object.entries(steps))
+        await store.execute({ type: 'once.checkpoint', key, owner: 'A', name, value, retainMs: DAY })
+      await store.execute({ type: 'once.abandon', key, owner: 'A', retainMs: DAY })
+      const before = wire.sent.length
+      const held = wire.hold('read')
+      const resumed = begin(store, 'B')
+      await held.arrived
+      await world.settle()
+      expect(wire.sent.slice(before).filter((type) => type === 'read')).toHaveLength(count)
+      held.letGo()
+      expect(await resumed).toMatchObject({ outcome: 'started', checkpoints: steps })
+    },
+  )
+
   const checkpoint = (store: Store, value: string) =>
     store.execute({ type: 'once.checkpoint', key, owner: 'A', name: 'step', value, retainMs: DAY })
   const partOf = (items: ReadonlyMap<string, Item>): Item | undefined =>
