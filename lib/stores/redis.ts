@@ -178,8 +178,10 @@ class HashRows implements Rows {
   async #large(key: string, { version, now }: Told, ahead: Promise<Seen> | undefined): Promise<Answer> {
     const rowOf = (copy: Promise<Seen | undefined>) => copy.then((seen) => seen?.row).catch(() => undefined)
     const turn = () => new Promise<undefined>((resolve) => void systemDefer(() => resolve(undefined)))
+    const current = this.#fetches.get(key)
     let row = ahead && (await rowOf(Promise.race([ahead, turn()])))
-    const behind = this.#fetches.get(key)
+    // In that turn one may have begun, or ended.
+    const behind = this.#fetches.get(key) ?? current
     if (row?.version !== version && behind && behind !== ahead) row = await rowOf(behind)
     return row?.version === version ? { row, now, applied: false } : this.#fetch(key)
   }

@@ -64,10 +64,17 @@ test.skipIf(missing)('I22 the keyPrefix of a pool keeps shops apart too', async 
 test.skipIf(missing)('I11 a large row is read again after a copy that the client never settles, as ioredis 5 does', async () => {
   const large = { version: 1, body: 'x'.repeat(100_000), purgeAtMs: undefined }
   const { promise: lost, resolve: lose } = Promise.withResolvers<void>()
-  let copies = 0
+  const { promise: fetched, resolve: onFetched } = Promise.withResolvers<void>()
+  let [copies, requests] = [0, 0]
   const call = async (command: string, ...args: string[]): Promise<unknown> => {
+    const isLastLook = ++requests === 6
     const answer = await admin.call(command, ...args)
-    return String(answer).includes(large.body) && ++copies === 1 ? new Promise(() => lose()) : answer
+    // Its answer comes in one chunk with the second copy, just before it.
+    if (isLastLook) await fetched
+    if (!String(answer).includes(large.body)) return answer
+    if (++copies === 1) return new Promise(() => lose())
+    onFetched()
+    return fetched.then(() => answer)
   }
   const rows = redisRows({ client: { call } as never, prefix: 'lost:' })
   await rows.swap('large', undefined, { ...large, untilMs: EVER })
