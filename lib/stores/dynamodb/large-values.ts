@@ -40,6 +40,8 @@ const POINTER = '\u0000'
 const MAX_RETAIN_MS = 400 * DAY_MS
 /** Each renewal lets the record live longer, but not its checkpoints. So they are kept for as long as an attempt may last. */
 const MAX_ATTEMPT_MS = 30 * DAY_MS
+/** Of the day for which they outlive the record. A retry that comes sooner need not write them all anew. */
+const SLACK_MS = 3_600_000
 
 /** Where the parts of a value lie, and until when. */
 interface Storage {
@@ -121,7 +123,7 @@ export class LargeValues {
     const load = async ([name, value]: [string, string]): Promise<[string, string]> => {
       if (!isPointer(value)) return [name, value]
       const { text, bytes, prefix, ttl } = await this.#readCheckpoint(key, value, call)
-      if (ttl < ttlSeconds(purgeAtMs)) await this.#write(bytes, { key, prefix, purgeAtMs, call })
+      if (ttl < ttlSeconds(purgeAtMs - SLACK_MS)) await this.#write(bytes, { key, prefix, purgeAtMs, call })
       return [name, text]
     }
     const entries: [string, string][] = []

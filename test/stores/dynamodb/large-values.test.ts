@@ -182,6 +182,17 @@ describe.skipIf(dynamodbMissing)('checkpoints on DynamoDB', () => {
     expect(Number(partOf(second)?.['ttl']?.N)).toBeGreaterThanOrEqual(Number(second.get('head')?.['ttl']?.N))
   })
 
+  test('a retry within the hour does not write it anew: a partition takes a megabyte a second', async () => {
+    const { world, store, wire } = await stage()
+    await begin(store, 'A')
+    await checkpoint(store, 'x'.repeat(257))
+    await store.execute({ type: 'once.abandon', key, owner: 'A' })
+    await world.advance(60_000)
+    const before = wire.sent.length
+    expect(await begin(store, 'B')).toMatchObject({ outcome: 'started', attempt: 2 })
+    expect(wire.sent.slice(before).at(-1)).toBe('read')
+  })
+
   test('one lives as long as the record, also when its attempt is renewed for a week', async () => {
     const { world, shared, store } = await stage()
     await begin(store, 'A')
