@@ -13,12 +13,16 @@ import { World } from '../../support/world.ts'
 
 test.each([
   ['sending slowly', 'STORE_UNAVAILABLE'],
+  ['taking a large result', 'STORE_UNAVAILABLE'],
+  ['silent beside a large result', 'ran'],
   ['silent', 'ran'],
 ])('I33 run-unprotected, and the leader is %s: %s', async (state, expected) => {
   const world = new World()
   const link: Link = {
     name: 'server',
-    heard: 0,
+    get heard() {
+      return state.startsWith('taking') ? world.now : 0
+    },
     get downloadedBytes() {
       return state === 'sending slowly' ? world.now : 0
     },
@@ -30,29 +34,9 @@ test.each([
     reset: () => undefined,
   }
   const store = new RaftClient({ ...callSettings({ runtime: world.client() }), link })
-  const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
-  expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe(expected)
-})
-
-test.each([
-  ['takes', 'STORE_UNAVAILABLE'],
-  ['is silent beside', 'ran'],
-])('I33 while the server %s a large result, a call that may run unprotected gets: %s', async (state, expected) => {
-  const world = new World()
-  const link: Link = {
-    name: 'server',
-    get heard() {
-      return state === 'takes' ? world.now : 0
-    },
-    send: (kind, _body, done) => {
-      if (kind === 'read') queueMicrotask(() => done({ outcome: 'done', time: exactly(world.now), body: NO_BODY }))
-      return () => true
-    },
-    reset: () => undefined,
-  }
-  const store = new RaftClient({ ...callSettings({ runtime: world.client() }), link })
   const result = { form: 'value', codec: 'json', body: new Uint8Array(5_000_000) } as const
-  store.execute({ type: 'once.complete', key: 'once/pay/2' as RecordKey, owner: 'A', result, retainMs: 1 }).catch(String)
+  if (state.endsWith('large result'))
+    store.execute({ type: 'once.complete', key: 'once/pay/2' as RecordKey, owner: 'A', result, retainMs: 1 }).catch(String)
   const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
   expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe(expected)
 })
