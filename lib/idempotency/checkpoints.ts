@@ -37,6 +37,8 @@ export class Checkpoints {
   readonly #encoded = new Map<string, string>()
   /** Each resolves when its step has ended. */
   readonly #underWay = new Set<Promise<unknown>>()
+  /** The steps on their first way to the store, with their sizes. */
+  readonly #uploads = new Map<Promise<unknown>, number>()
   /** What the store has not taken. */
   readonly #unsent = new Map<string, string>()
   /** For those. 0 after one wait in vain: a store that refuses only them would use up the time of every step. */
@@ -162,8 +164,9 @@ export class Checkpoints {
     try {
       const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
       this.#encoded.set(name, text)
+      while (this.#mustWait(text)) await Promise.race(this.#uploads.keys())
       timing = this.#startSparing()
-      const stored = await this.#send(name, text, timing)
+      const stored = await this.#upload(name, text, timing)
       this.#report('checkpointed', timing)
       this.#stored.set(name, stored)
       this.#own.delete(name)
@@ -175,6 +178,19 @@ export class Checkpoints {
       this.#report('checkpoint-failed', timing ?? this.#claim.startTiming(), error)
       return undefined
     }
+  }
+
+  /** Large steps that went together would share the line, and time each other out. In an outage nobody gains by waiting. */
+  #mustWait(text: string): boolean {
+    const sum = [...this.#uploads.values()].reduce((a, b) => a + b, text.length)
+    return this.#uploads.size > 0 && sum > MAX_CHECKPOINT_BYTES && this.#unsent.size === 0
+  }
+
+  #upload(name: string, text: string, timing: Timing): Promise<string> {
+    const stored = this.#send(name, text, timing)
+    const ended: Promise<unknown> = Promise.allSettled([stored]).then(() => this.#uploads.delete(ended))
+    this.#uploads.set(ended, text.length)
+    return stored
   }
 
   /** While the next step runs, which may never end. Nobody waits for it, and its answer is no news: the completion may have overtaken it. */

@@ -1,8 +1,9 @@
+import { randomBytes } from 'node:crypto'
 import { AlonceError, type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
 import { describe, expect, test } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
-import { type Actor, outcome, stage } from '../idempotency/stage.ts'
+import { type Actor, outcome, type Stage, stage } from '../idempotency/stage.ts'
 import { overriding } from '../locks/distant.ts'
 
 const never = new Promise<never>(() => undefined)
@@ -23,6 +24,41 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     })
     expect(await s.world.run(quoted)).toBe(1000)
     expect(a.named('checkpoint-failed')).toHaveLength(1)
+  })
+
+  /** Five steps side by side over a line that carries one of them in time. @returns how long they took */
+  async function sideBySide(s: Stage, a: Actor, isAway = false) {
+    let underWay = 0
+    const store = overriding(a.store, {
+      async execute(command, options) {
+        if (command.type !== 'once.checkpoint') return a.store.execute(command, options)
+        const isShared = underWay++ > 0
+        await sleep(a.client.timer, 600)
+        const isLate = isShared || underWay > 1 || isAway
+        if (isLate) await sleep(a.client.timer, 2400)
+        underWay--
+        if (isLate) throw new AlonceError('STORE_UNAVAILABLE', 'No answer.')
+        return a.store.execute(command, options)
+      },
+    })
+    const order = withIdempotency({ store, operation: 'order', key: 1, onEvent: a.onEvent }, async ({ checkpoint }) => {
+      const sinceMs = a.client.clock.monotonic()
+      await Promise.all([...'abcde'].map((name) => checkpoint(name, () => randomBytes(110_000).toString('base64'))))
+      return a.client.clock.monotonic() - sinceMs
+    })
+    return s.world.run(order)
+  }
+
+  test('I11 large steps that end together do not crowd each other out', async () => {
+    const s = await stage(backend)
+    const a = await s.actorAtWork()
+    await sideBySide(s, a)
+    expect([a.named('checkpointed').length, a.named('checkpoint-failed').length]).toEqual([5, 0])
+  })
+
+  test('I11 in an outage they wait for the first, not each for the one before it', async () => {
+    const s = await stage(backend)
+    expect(await sideBySide(s, await s.actorAtWork(), true)).toBeLessThan(30_000)
   })
 
   test('I11 it is stored once the store answers again: the next attempt decides alike', async () => {
