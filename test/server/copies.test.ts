@@ -3,6 +3,7 @@ import type { CommandDone } from '../../lib/raft/node/outcomes.ts'
 import type { OnceComplete } from '../../lib/records/command.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
 import { systemRuntime } from '../../lib/runtime.ts'
+import { Desk } from '../../lib/server/desk.ts'
 import { bare, type Member, newState, serve } from '../../lib/server/service.ts'
 import { decodeReply, encodeRequest } from '../../lib/stores/raft/codec.ts'
 import { endpointAt } from '../../lib/stores/raft/endpoint.ts'
@@ -30,7 +31,7 @@ function slowLeader() {
     serve(member, { kind: 'execute', body }, done)
     return done
   }
-  return { node, submitted, complete, send }
+  return { member, node, submitted, complete, send }
 }
 
 test('I11 the copy of a large result stays out of the log, and gets the first one’s reply without its time', () => {
@@ -86,6 +87,25 @@ test.each([
     send(encodeRequest({ command, resent: true, firstSentAtMs: 0, deadlineMs: undefined }))
   }
   expect(submitted).toHaveLength(count)
+})
+
+test.each([
+  [2000, 'until it is answered'],
+  [6000, 'six seconds at most'],
+])('a server that stops waits %i ms for a large result: %s', async (waitMs, why) => {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const { member, node, submitted } = slowLeader()
+  Object.assign(node, { group: { revision: 1 }, status: () => ({ lead: 2, configuration: { voters: [1, 2, 3] } }) })
+  const desk = new Desk(member, { transport: {} } as never)
+  void desk.forwarder.ask('execute', completion(100_000))
+  const closed = vi.fn()
+  void desk.close().then(closed)
+  await vi.advanceTimersByTimeAsync(waitMs - 100)
+  expect([submitted.length, closed.mock.calls.length]).toEqual([1, 0])
+  if (why === 'until it is answered') submitted[0]?.done({ outcome: 'unknown' })
+  await vi.advanceTimersByTimeAsync(200)
+  expect(closed).toHaveBeenCalled()
 })
 
 test('I11 a server answers a result and its copy, which arrive together, by one command', async () => {

@@ -40,6 +40,13 @@ test.each([
   expect(await store.read(lockKey('office'))).toBeUndefined()
 })
 
+test('null for onLost is none', async () => {
+  const stopping = new AbortController()
+  const options = { store: memoryStore(), key: 'office', signal: stopping.signal, onEvent: () => undefined }
+  await electLeader(options, { onLeading: () => stopping.abort(), onLost: null as never })
+  expect(stopping.signal.aborted).toBe(true)
+})
+
 test('a leader leads for longer than a timer can wait, 25 days', async () => {
   const world = new World()
   const stopping = new AbortController()
