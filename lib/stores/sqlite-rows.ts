@@ -211,3 +211,9 @@ const ifLocked =
   }
 
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+
+/** SQLite takes a URI too: https://www.sqlite.org/uri.html. Of an empty name it makes a private, temporary database. */
+export function nameIn(path: string): string {
+  const inUri = /^file:(?:\/\/[^/]*)?([^?#]*)/.exec(path)?.[1]
+  return inUri === undefined ? path : (readable(() => decodeURIComponent(inUri)) ?? inUri)
+}

@@ -5,7 +5,7 @@ import { emitWarning } from '../events.ts'
 import { closerOf } from './closing.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import type { Rows } from './rows/rows.ts'
-import { FileRows, messageOf, type SqliteDatabase } from './sqlite-rows.ts'
+import { FileRows, messageOf, nameIn, type SqliteDatabase } from './sqlite-rows.ts'
 import type { Store } from './store.ts'
 
 export interface SqliteOptions {
@@ -51,6 +51,11 @@ export interface SqliteRows extends Rows {
 function opened(path: string | undefined): SqliteDatabase {
   if (typeof path !== 'string' || nameIn(path) === '') throw configInvalid('path', 'must be the name of a file.')
   if (path.startsWith('sqlite:')) throw configInvalid('path', 'is a URL, and would name another file. Give it to openStore.')
+  if (WITHOUT_LOCKS.test(path))
+    throw configInvalid(
+      'path',
+      "turns SQLite's locks off, so two processes would both run. Leave that out, and take a local disk.",
+    )
   refuseMounted(path)
   const sqlite = process.getBuiltinModule('node:sqlite')
   if (!sqlite)
@@ -68,11 +73,7 @@ function opened(path: string | undefined): SqliteDatabase {
   }
 }
 
-/** SQLite takes a URI too: https://www.sqlite.org/uri.html. Of an empty name it makes a private, temporary database. */
-function nameIn(path: string): string {
-  const inUri = /^file:(?:\/\/[^/]*)?([^?#]*)/.exec(path)?.[1]
-  return inUri === undefined ? path : (readable(() => decodeURIComponent(inUri)) ?? inUri)
-}
+const WITHOUT_LOCKS = /^file:.*[?&](nolock=(1|on|yes|true)|vfs=\w+-none)(&|#|$)/i
 
 let hasWarned = false
 

@@ -227,6 +227,10 @@ describe('the store', () => {
   })
 })
 
+test('doctor takes a URI of SQLite, as the store does', async () => {
+  expect((await type({}, 'doctor', '--store', `sqlite:file:${join(folder, 'uri.db')}`)).status).toBe(0)
+})
+
 describe('doctor finds what is wrong', () => {
   async function wrongWith(url: string): Promise<{ readonly [check: string]: Finding }> {
     const { out } = await type({}, 'doctor', '--store', url, '--json')

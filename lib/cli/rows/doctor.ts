@@ -5,6 +5,7 @@ import type { Interval } from '../../records/time.ts'
 import { systemClock } from '../../runtime.ts'
 import type { Database } from '../../stores/databases.ts'
 import { EMPTIED } from '../../stores/quorum/hear.ts'
+import { nameIn } from '../../stores/sqlite-rows.ts'
 import type { Finding } from '../backend.ts'
 import { durationText } from '../format.ts'
 import { CREATE_TABLE, postgresFindings } from './postgres.ts'
@@ -73,7 +74,7 @@ async function findingsOf(database: Exclude<Database, { readonly kind: 'quorum' 
   if (database.kind === 'redis') return redisFindings(database)
   // The first request of all makes the table, and sets the journal mode.
   await database.rows.load(PROBE)
-  return [journalFinding(database.path), await placeFinding(database.path)]
+  return [journalFinding(database.path), await placeFinding(nameIn(database.path))]
 }
 
 function journalFinding(path: string): Finding {
