@@ -18,6 +18,8 @@ export interface Server extends CallSettings {
 /** Short, so that a call finds a server that has restarted. */
 const FAILURE_MS = [25, 400] as const
 const MIN_PAUSE_MS = 5
+/** Of a call's time. A request that had less was sent again, perhaps on a connection that is just beginning. */
+const WAITED_SHARE = 2 / 3
 
 /**
  * Calls that have little time left tell a silence only together. If each ended the connection by itself, a busy process would never get
@@ -85,7 +87,8 @@ export class ServerCall extends Call {
         const cause = Object.assign(new Error('The answer took too long'), { code: 'ETIMEDOUT' })
         const wasSent = giveUp()
         resolve({ outcome: 'unanswered', cause, wasSent })
-        if (uploads.giveUp(this, wasSent ? body.byteLength : 0) || isSilent) link.reset(cause)
+        const hasWaited = this.at.monotonic - sent.monotonic >= this.#server.totalTimeoutMs * WAITED_SHARE
+        if (uploads.giveUp(this, wasSent ? body.byteLength : 0, hasWaited) || isSilent) link.reset(cause)
       })
     })
   }

@@ -22,11 +22,14 @@ export class Uploads {
     this.#givenUpBytes = 0
   }
 
-  /** @returns whether to end the connection. Not for a call that has only waited behind a large one: that may be getting through. */
-  giveUp(call: object, sentBytes: number): boolean {
+  /**
+   * `hasWaited`: long enough to show that the line is full.
+   *
+   * @returns whether to end the connection. Not for a call that has only waited behind a large one: that may be getting through.
+   */
+  giveUp(call: object, sentBytes: number, hasWaited: boolean): boolean {
     const [oldest = call] = this.#large
-    this.#large.delete(call)
-    this.#givenUpBytes += sentBytes
+    if (this.#large.delete(call) || hasWaited) this.#givenUpBytes += sentBytes
     const isBlocked = oldest === call && this.#givenUpBytes > BLOCKING_BYTES
     if (isBlocked) this.#givenUpBytes = 0
     return isBlocked

@@ -78,8 +78,8 @@ function acknowledging() {
   }
   const runtime = world.client()
   const shared = { link, clock: new ServerClock(runtime.clock, 1), silence: new Silence(), uploads: new Uploads() }
-  const ask = (bytes: number, options = {}) =>
-    new ServerCall({ ...callSettings({ ...options, runtime }), ...shared }, {}).ask('execute', new Uint8Array(bytes), 1000)
+  const ask = (bytes: number, options = {}, sending = {}) =>
+    new ServerCall({ ...callSettings({ ...options, runtime }), ...shared }, sending).ask('execute', new Uint8Array(bytes), 1000)
   return { world, reset, ask }
 }
 
@@ -114,6 +114,12 @@ test('I11 so do smaller ones that are given up, when they are as large together'
     resets.push(reset.mock.calls.length)
   }
   expect(resets).toEqual([0, 0, 1, 1])
+})
+
+test('I11 not those that had only the rest of their time on it: after an outage, no new connection would live to answer', async () => {
+  const { world, reset, ask } = acknowledging()
+  await world.run(Promise.all([1, 2, 3, 4].map(() => ask(100_000, {}, { timeoutMs: 1200 }))))
+  expect(reset).not.toHaveBeenCalled()
 })
 
 function silentServer() {
