@@ -8,7 +8,7 @@ import type { StoredResult } from '../records/record.ts'
 import { keepingAlive } from '../runtime.ts'
 import type { Claim } from './claim.ts'
 import { checkedName, keepOpenForStep } from './operation.ts'
-import { jsonCodec, recall, storedValue } from './result-encoding.ts'
+import { checkSize, jsonCodec, recall, storedValue } from './result-encoding.ts'
 
 /** Refused duplicates cost by the record's size. */
 const MAX_CHECKPOINTS = 32
@@ -162,8 +162,10 @@ export class Checkpoints {
     const { plan } = call
     let timing: Timing | undefined
     try {
-      const text = textOf(await storedValue(value, plan.codec, MAX_CHECKPOINT_BYTES))
+      const result = await storedValue(value, plan.codec, Number.POSITIVE_INFINITY)
+      const text = textOf(result)
       this.#encoded.set(name, text)
+      checkSize(result.body as Uint8Array, MAX_CHECKPOINT_BYTES)
       while (this.#mustWait(text)) await Promise.race(this.#uploads.keys())
       timing = this.#startSparing()
       const stored = await this.#upload(name, text, timing)

@@ -22,9 +22,9 @@ const MAX_ERROR_CHARS = 32_768
 export async function storedValue(value: unknown, codec: Codec, maxBytes: number): Promise<StoredResult> {
   if (value === undefined) return { form: 'value', codec: UNDEFINED, body: NOTHING }
   const plain = await encode(value, codec)
-  if (plain.byteLength > MAX_PLAIN_BYTES) throw tooLarge(plain.byteLength, MAX_PLAIN_BYTES)
+  checkSize(plain, MAX_PLAIN_BYTES)
   const { gzipped, bytes } = await pack(plain)
-  if (bytes.byteLength > maxBytes) throw tooLarge(bytes.byteLength, maxBytes)
+  checkSize(bytes, maxBytes)
   return { form: 'value', codec: gzipped ? codec.id + GZIPPED : codec.id, body: bytes }
 }
 
@@ -41,8 +41,11 @@ async function encode(value: unknown, codec: Codec): Promise<Uint8Array> {
   throw new AlonceError('RESULT_NOT_SERIALIZABLE', `The codec "${codec.id}" must make a Uint8Array of the result.`)
 }
 
-const tooLarge = (bytes: number, limit: number): AlonceError =>
-  new AlonceError('RESULT_TOO_LARGE', `The result takes ${bytes} bytes, the store keeps at most ${limit}.`)
+/** @throws AlonceError `RESULT_TOO_LARGE` */
+export function checkSize({ byteLength }: Uint8Array, limit: number): void {
+  if (byteLength > limit)
+    throw new AlonceError('RESULT_TOO_LARGE', `The result takes ${byteLength} bytes, the store keeps at most ${limit}.`)
+}
 
 export const unstorable = (code: UnstorableCode): StoredResult => ({ form: 'unstorable', codec: code, body: NOTHING })
 

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { AlonceError, type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
+import { memoryStore } from 'alonce/memory'
 import { describe, expect, test } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
@@ -7,6 +8,17 @@ import { type Actor, outcome, type Stage, stage } from '../idempotency/stage.ts'
 import { overriding } from '../locks/distant.ts'
 
 const never = new Promise<never>(() => undefined)
+
+// In real time: so large a value is compressed in another thread.
+test('I11 the next turn of a loop gets a value anew that is too large to be stored', async () => {
+  const options = { store: memoryStore(), operation: 'order', key: 1, onEvent: () => undefined }
+  const listed = withIdempotency(options, async ({ checkpoint }) => {
+    const due = () => checkpoint('due', () => ['first', randomBytes(300_000).toString('base64')])
+    ;(await due()).shift()
+    return (await due()).length
+  })
+  expect(await listed).toBe(2)
+})
 
 describe.each(backends)('a checkpoint that an outage has missed, on $name', (backend) => {
   test('I11 the next turn of a loop gets its value anew, without what the code has done to the first', async () => {
