@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { createServer, type RequestListener, request } from 'node:http'
+import { createServer, type IncomingMessage, type RequestListener, request, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -29,6 +29,15 @@ test('the example with curl takes a lock, and gives it back', async () => {
   expect(await outputOf(exampleIn('sh'), 'sh')).toMatch(/^Work here.*\n.*"released"/)
 })
 
+function passOn(asked: IncomingMessage, response: ServerResponse, address: string): void {
+  const { method, headers, url } = asked
+  asked.pipe(
+    request(`http://${address}${url}`, { method, headers, agent: false }, (answer) =>
+      answer.pipe(response.writeHead(answer.statusCode ?? 500, answer.headers)),
+    ),
+  )
+}
+
 test('the example in Python charges once', async () => {
   expect(await outputOf(exampleIn('python'), 'python3')).toBe("charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n")
 })
@@ -43,18 +52,25 @@ test('also if its result holds a Decimal', async () => {
   expect(await outputOf(changed, 'python3')).toBe("charged\n{'receipt': Decimal('12.50')}\n{'receipt': '12.50'}\n")
 })
 
+test('the example in Python charges once though its result is refused, by the server or by a proxy', async () => {
+  const { address } = await embedded()
+  const withNan = exampleIn('python').replace('f"{cents} cents"', 'float("nan")')
+  expect(await outputOf(withNan, 'python3')).toBe("charged\n{'receipt': nan}\nNone\n")
+  const front = await balancer((asked, response) => {
+    if (Number(asked.headers['content-length']) < 1000) return passOn(asked, response, address)
+    asked.resume().on('end', () => response.writeHead(413).end('<html>'))
+  })
+  const large = exampleIn('python').replace('f"{cents} cents"', '"x" * 1000')
+  expect(await outputOf(large, 'python3', front)).toMatch(/^charged\n.*\nNone\n$/)
+})
+
 test('the example in Python sends its result again after a balancer’s 502 and 504', async () => {
   const { address } = await embedded()
   const failures = [502, 504]
   const front = await balancer((asked, response) => {
     const failure = asked.url?.endsWith('/complete') && failures.shift()
     if (failure) return void response.writeHead(failure).end('<html>')
-    const { method, headers, url } = asked
-    asked.pipe(
-      request(`http://${address}${url}`, { method, headers, agent: false }, (answer) =>
-        answer.pipe(response.writeHead(answer.statusCode ?? 500, answer.headers)),
-      ),
-    )
+    passOn(asked, response, address)
   })
   expect(await outputOf(exampleIn('python'), 'python3', front)).toBe(
     "charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n",
