@@ -1,10 +1,12 @@
-import { acquireLock, type Lock, withIdempotency, withLock } from 'alonce'
+import { AlonceError, type AlonceEvent, acquireLock, type Lock, type Store, withIdempotency, withLock } from 'alonce'
 import { postgresRows } from 'alonce/postgres'
 import { quorumStore } from 'alonce/quorum'
 import { redisRows } from 'alonce/redis'
 import { type Rows, rowStore } from 'alonce/rows'
 import { expect, test } from 'vitest'
+import { onceKey } from '../../lib/idempotency/key.ts'
 import { lockKey } from '../../lib/records/key.ts'
+import type { OnceRecord } from '../../lib/records/record.ts'
 import { type Runtime, sleep } from '../../lib/runtime.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
@@ -217,4 +219,100 @@ test.each([
   void crowd()
   const writing = pause(100).then(() => withLock({ ...own, waitMs: 5000 }, () => 'written').catch(({ code }) => code))
   expect(await world.run(writing)).toBe(outcome)
+})
+
+const ORDER = onceKey('order', { key: 1 })
+
+/** To an operation of the owner B. `steps`: owner, name and value. */
+async function sentTogether(world: World, store: Store, steps: readonly string[]): Promise<string[]> {
+  await world.run(store.execute({ type: 'once.begin', key: ORDER, owner: 'B', leaseMs: 60_000, retainMs: 60_000 }))
+  const outcomes = steps.map((step) => {
+    const [owner = '', name = '', value = ''] = step.split(' ')
+    return store.execute({ type: 'once.checkpoint', key: ORDER, owner, name, value }).then(
+      ({ outcome }) => outcome,
+      ({ maybeApplied }) => (maybeApplied ? 'may be applied' : 'not applied'),
+    )
+  })
+  return world.run(Promise.all(outcomes))
+}
+
+/** Steps side by side, and then a failure. @returns those that the record has after it */
+async function stepsKept(world: World, store: Store, values: readonly string[], timeoutMs?: number): Promise<string[]> {
+  const options = { store, operation: 'order', key: 1, timeoutMs, onEvent: () => undefined }
+  const order = withIdempotency(options, async ({ checkpoint }) => {
+    await Promise.all(values.map((value, index) => checkpoint(`pay-${index}`, () => value)))
+    throw new Error('503')
+  })
+  await world.run(order.catch(() => undefined))
+  const record = await world.run(store.read(ORDER))
+  return Object.keys((record as OnceRecord).checkpoints)
+}
+
+test.each([
+  ['rows', 80],
+  ['rows', 300],
+  ['a quorum', 80],
+])(
+  'I11 thirty steps that end together share their writes, and are stored within three seconds: %s, %i ms away',
+  async (kind, ms) => {
+    const world = new World()
+    const runtime = world.client()
+    const members = ['a', 'b', 'c'].map((name) => ({ ...distant(new MemoryRows(() => world.now), runtime, ms), name }))
+    const store = kind === 'rows' ? rowStore(members[0] as Rows, { runtime }) : quorumStore(members, { runtime })
+    const sinceMs = world.now
+    expect(await stepsKept(world, store, Array(30).fill('paid'), 3000)).toHaveLength(30)
+    expect(world.now - sinceMs).toBeLessThan(3000)
+  },
+)
+
+test.each([
+  new AlonceError('STORE_UNAVAILABLE', 'The disk is full.', { maybeApplied: false }),
+  new Error('The row is too long.'),
+])('I11 a step that the database refuses does not keep out those beside it: $message', async (error) => {
+  const world = new World()
+  const runtime = world.client()
+  const rows = distant(new MemoryRows(() => world.now), runtime, 20)
+  const swap: Rows['swap'] = (key, version, next) =>
+    next.body.includes('huge') ? Promise.reject(error) : rows.swap(key, version, next)
+  const outcomes = await sentTogether(world, rowStore({ ...rows, swap }, { runtime }), ['B a 1', 'B b 1', 'B c 1', 'B d huge'])
+  expect(outcomes).toEqual(['saved', 'saved', 'saved', expect.stringContaining('applied')])
+})
+
+test('I11 a step whose answer is lost is found, and one that was taken along is not said to be unwritten', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const rows = distant(new MemoryRows(() => world.now), runtime, 20)
+  let [lost, isAway] = [0, false]
+  const swap: Rows['swap'] = async (key, version, next) => {
+    const answer = await rows.swap(key, version, next)
+    return next.body.includes('lost') && (lost++ === 0 || isAway) ? new Promise(() => undefined) : answer
+  }
+  const store = rowStore({ ...rows, swap }, { runtime })
+  expect(await sentTogether(world, store, ['B a 1', 'B b lost', 'B c 1'])).toEqual(['saved', 'exists', 'exists'])
+  isAway = true
+  expect(await sentTogether(world, store, ['B d 1', 'B e 1', 'B f 1'])).toEqual(Array(3).fill('may be applied'))
+})
+
+test('I11 a hundred operations with thirty steps each do not crowd a pool', async () => {
+  const { world, options } = setUp(4)
+  const failed: string[] = []
+  const onEvent = ({ event }: AlonceEvent) => void (event.endsWith('failed') && failed.push(event))
+  const sinceMs = world.now
+  const orders = Array.from({ length: 100 }, (_, key) =>
+    withIdempotency({ ...options, key, onEvent }, ({ checkpoint }) =>
+      Promise.all(Array.from({ length: 30 }, (_, index) => checkpoint(`pay-${index}`, () => 'paid'))),
+    ),
+  )
+  await world.run(Promise.all(orders))
+  expect(failed).toEqual([])
+  expect(world.now - sinceMs).toBeLessThan(3000)
+})
+
+test('I11 a write takes along neither the step of an owner that was taken over from, nor a second value for one name', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const store = rowStore(distant(new MemoryRows(() => world.now), runtime, 20), { runtime })
+  const outcomes = await sentTogether(world, store, ['B first 1', 'B charge 1', 'A ship 1', 'B charge 2', 'B mail 1'])
+  expect(outcomes).toEqual(['saved', 'saved', 'lost', 'exists', 'saved'])
+  expect(await world.run(store.read(ORDER))).toHaveProperty('checkpoints', { first: '1', charge: '1', mail: '1' })
 })

@@ -43,6 +43,8 @@ function started<A>(request: () => Promise<A>): Promise<A> {
 export class RowsCall {
   /** See `Backlog`. */
   rank: Rank = 'begun'
+  /** See `Steps`: the write of another call may have applied its command. */
+  isTakenAlong = false
   readonly #connection: Connection
   readonly #call: Call
   readonly #key: string | undefined
@@ -195,7 +197,7 @@ export class RowsCall {
     this.#failure ??= new AlonceError('STORE_UNAVAILABLE', message, {
       cause: this.#cause,
       key: this.#connection.activity.isSeenSince(this.#mark) ? this.#key : this.#contendedKey,
-      maybeApplied: this.#call.resent,
+      maybeApplied: this.#call.resent || this.isTakenAlong,
     })
     throw this.#failure
   }

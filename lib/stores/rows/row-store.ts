@@ -15,6 +15,7 @@ import { type Asker, hasEndedLease, LastSeen } from './last-seen.ts'
 import { Line } from './line.ts'
 import { recordOf, rowOf } from './record-text.ts'
 import type { Rows } from './rows.ts'
+import { type Joint, Steps } from './steps.ts'
 import { Turns } from './turns.ts'
 import { extendedForGood, RecordsWithin } from './within.ts'
 
@@ -94,6 +95,7 @@ class RowStore implements Store {
   readonly #turns: Turns
   readonly #line: Line
   readonly #seen: LastSeen
+  readonly #steps = new Steps()
 
   constructor(rows: Rows, options: RowStoreOptions) {
     refuseUnknown(options, 'rowStore', ['requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
@@ -150,6 +152,7 @@ class RowStore implements Store {
         call,
         this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call, stepAside)),
       )
+    if (command.type === 'once.checkpoint') return this.#steps.take(call, command, run) as Promise<ReplyTo<C>>
     // What has begun goes first: its lease is running.
     return (OPENING.has(command.type) ? this.#line.take(call, run) : run()) as Promise<ReplyTo<C>>
   }
@@ -165,13 +168,19 @@ class RowStore implements Store {
     const { key } = command
     let known = this.#recall(command, call)
     for (let failures = 0, refusals = 0; ; ) {
+      let joint: Joint | undefined
       try {
         known ??= { record: await this.#look(command, call), isFresh: true }
-        const { record, reply } = decide(known.record, command, call.moment())
+        const moment = call.moment()
+        const { record, reply } = decide(known.record, command, moment)
         if (record && record !== known.record) {
-          const answer = await call.swap(key, known.record?.version, rowOf(record))
+          // Every other try goes alone: the database may refuse one of the steps.
+          const takesOthers = command.type === 'once.checkpoint' && failures % 2 === 0
+          joint = takesOthers ? this.#steps.join(record, command, moment) : { record, calls: [] }
+          const answer = await call.swap(key, known.record?.version, rowOf(joint.record))
           if (answer.applied === true) {
-            this.#seen.remember(command, record)
+            this.#seen.remember(command, joint.record)
+            this.#steps.written(joint)
             if (OPENING.has(command.type)) this.#purgeSeldom()
             return reply
           }
@@ -184,7 +193,10 @@ class RowStore implements Store {
         known = undefined
       } catch (error) {
         known = afterFailure(known, command, call.isHeldBack ? undefined : error)
-        await this.#pause(call, error, ++failures)
+        failures++
+        // An error that would be final may be about another step.
+        if (joint?.calls.length && !isAlonceError(error, 'STORE_UNAVAILABLE')) await call.retryAfter(0, error)
+        else await this.#pause(call, error, failures)
       }
     }
   }
