@@ -64,6 +64,16 @@ test('the example in Python charges once though its result is refused, by the se
   expect(await outputOf(large, 'python3', front)).toMatch(/^charged\n.*\nNone\n$/)
 })
 
+test('the example in Python does not charge on the rest of a lease, and gives it back', async () => {
+  const paths: unknown[] = []
+  const front = await balancer((asked, response) => {
+    paths.push(asked.url?.split('/').at(-1))
+    asked.resume().on('end', () => response.end('{"status":"started","leaseMs":5000,"downstreamKey":"k"}'))
+  })
+  await expect(outputOf(exampleIn('python'), 'python3', front)).rejects.toMatchObject({ stdout: '' })
+  expect(paths).toEqual(['begin', 'abandon'])
+})
+
 test('the example in Python sends its result again after a balancer’s 502 and 504', async () => {
   const { address } = await embedded()
   const failures = [502, 504]
