@@ -65,7 +65,8 @@ export class Admission {
     this.#unanswered.commands++
     this.#unanswered.bytes += length
     this.#queuedBytes += commandBytes(command)
-    this.#queue.push({ command, deadline, applied: end, end })
+    const deposedDeadline = Math.min(deadline, this.#ports.clock.monotonic() + this.#timeoutMs)
+    this.#queue.push({ command, deadline, deposedDeadline, applied: end, end })
   }
 
   /** Proposes one entry with the oldest commands; without any it only tells the stamp. Returns its index, if it was appended. */
@@ -116,10 +117,10 @@ export class Admission {
   }
 
   /** Answers everybody whose deadline has passed. */
-  expire(): void {
+  expire(isDeposed = false): void {
     const now = this.#ports.clock.monotonic()
     this.refuseQueued('timed-out', ({ deadline }) => deadline <= now)
-    this.#pending.expire(now)
+    this.#pending.expire(now, isDeposed)
   }
 
   refuseQueued(reason: Refusal, which: (waiter: Waiter) => boolean = () => true): void {

@@ -272,7 +272,7 @@ export class RaftNode {
       this.#room.tick()
       if (this.#office.canStamp) this.#versions.tick(this.#leadership)
       this.#options.onTick?.()
-      this.#admission.expire()
+      this.#admission.expire(this.#office.role !== 'leader')
       this.#reads.expire(this.#tick, this.#office.hint)
       if (this.#room.writer.isFull) this.#admission.refuseQueued('disk-full')
     })

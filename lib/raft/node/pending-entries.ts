@@ -5,6 +5,8 @@ import { type Answer, type NotExecuted, notExecuted, UNKNOWN } from './outcomes.
 export interface Waiter {
   /** By the monotonic clock. */
   readonly deadline: number
+  /** An earlier one, for when this member leads no more: the caller should turn to the next leader. */
+  readonly deposedDeadline?: number
   /** A configuration change has no answer. */
   applied(answer: Answer | undefined): void
   end(outcome: NotExecuted | typeof UNKNOWN): void
@@ -42,10 +44,10 @@ export class PendingEntries {
     for (const index of this.#entries.keys()) if (index <= last) for (const waiter of this.#take(index)) waiter?.end(UNKNOWN)
   }
 
-  expire(now: number): void {
+  expire(now: number, isDeposed: boolean): void {
     for (const [index, { waiters }] of this.#entries) {
       for (const [i, waiter] of waiters.entries()) {
-        if (!waiter || waiter.deadline > now) continue
+        if (!waiter || (isDeposed ? (waiter.deposedDeadline ?? waiter.deadline) : waiter.deadline) > now) continue
         waiters[i] = undefined
         waiter.end(UNKNOWN)
       }

@@ -71,6 +71,15 @@ describe('clients', () => {
     expect(cluster.machine(lead).executed).toEqual(['a', 'b'])
   })
 
+  test('only a leader waits for a command longer than usual: the client of one that is cut off must turn to the next', async () => {
+    const { cluster, lead } = await threeMembers({ requestTimeoutTicks: 30 })
+    const heard: unknown[] = []
+    cluster.isolate(lead)
+    cluster.node(lead).submit(Buffer.from('x'), (outcome) => heard.push(outcome), 3_600_000)
+    await cluster.until('the old leader gives up', () => heard.length > 0)
+    expect(heard).toEqual([{ outcome: 'unknown' }])
+  })
+
   test('an unknown outcome is reported as unknown: the next leader may execute the command', async () => {
     const { cluster, lead, followers } = await threeMembers({ requestTimeoutTicks: 30 })
     const asked = cluster.submit(lead, 'x')
