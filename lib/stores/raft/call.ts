@@ -58,12 +58,12 @@ export class ServerCall extends Call {
     return this.#hasMetUpload || this.#excusableBytes < MAX_RESULT_BYTES
   }
 
-  /** Asks what changes nothing, until it is answered. @throws AlonceError */
-  async query(kind: RequestKind, body: Uint8Array): Promise<Uint8Array> {
+  /** Asks what changes nothing, until it is answered. `key`: for an error that tells of no outage. @throws AlonceError */
+  async query(kind: RequestKind, body: Uint8Array, key?: string): Promise<Uint8Array> {
     for (;;) {
       const answer = await this.ask(kind, body, this.#server.requestTimeoutMs)
       if (answer.outcome === 'done') return answer.body
-      await this.pauseAfter(answer as Failure)
+      await this.pauseAfter({ ...(answer as Failure), key: this.hasMetTransfer ? key : undefined })
     }
   }
 

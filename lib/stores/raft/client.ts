@@ -45,7 +45,7 @@ export class RaftClient implements Store {
     const call = new ServerCall(this.#server, options, isRenewal ? this.#server.requestTimeoutMs : undefined)
     const uploadMs = Math.floor(valueBytes(command) / BYTES_PER_MS)
     call.extend(uploadMs)
-    if (this.#server.clock.ageMs(call.at) > MAX_CLOCK_AGE_MS) await call.query('read', NO_BODY)
+    if (this.#server.clock.ageMs(call.at) > MAX_CLOCK_AGE_MS) await call.query('read', NO_BODY, command.key)
     // What was sent before the time was known may be older than any tombstone.
     let doubtedSinceMs = options.firstSentAtMs === Number.POSITIVE_INFINITY ? 0 : options.firstSentAtMs
     for (let key: Failure['key']; ; ) {
@@ -70,7 +70,7 @@ export class RaftClient implements Store {
   }
 
   async read(key: RecordKey, options: SendOptions = {}): Promise<AlonceRecord | undefined> {
-    const body = await new ServerCall(this.#server, options).query('read', Buffer.from(key))
+    const body = await new ServerCall(this.#server, options).query('read', Buffer.from(key), key)
     return body.length === 0 ? undefined : decodeRecord(body)
   }
 

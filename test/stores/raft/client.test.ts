@@ -26,9 +26,9 @@ test.each([
     get downloadedBytes() {
       return state === 'sending slowly' ? world.now : 0
     },
-    send: (kind, _body, done) => {
+    send: (_kind, body, done) => {
       const answer = { outcome: 'done', time: exactly(world.now), body: NO_BODY } as const
-      if (kind === 'read') queueMicrotask(() => done(answer))
+      if (body.length === 0) queueMicrotask(() => done(answer))
       return () => true
     },
     reset: () => undefined,
@@ -38,7 +38,10 @@ test.each([
   if (state.endsWith('large result'))
     store.execute({ type: 'once.complete', key: 'once/pay/2' as RecordKey, owner: 'A', result, retainMs: 1 }).catch(String)
   const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  // A redelivered message reads first. An error that names its key tells of no outage.
+  const read = store.read('once/pay/3' as RecordKey).catch(({ code, key }) => (key ? code : 'ran'))
   expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe(expected)
+  expect(await world.run(read)).toBe(expected)
 })
 
 test('I48 a standstill is no outage where the answer with the time is read before any timer fires', async () => {
