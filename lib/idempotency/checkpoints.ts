@@ -6,7 +6,7 @@ import type { Timing } from '../lease/timing.ts'
 import type { Replies, SendOptions } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
 import { keepingAlive } from '../runtime.ts'
-import type { Claim } from './claim.ts'
+import { type Claim, Delivery } from './claim.ts'
 import { checkedName, keepOpenForStep } from './operation.ts'
 import { checkSize, jsonCodec, recall, storedValue } from './result-encoding.ts'
 
@@ -200,8 +200,10 @@ export class Checkpoints {
     const { lease } = this.#claim
     const text = this.#unsent.get(name)
     if (text === undefined) return
-    const send = (options: SendOptions): Promise<unknown> => (lease.end ? Promise.resolve() : this.#execute(name, text, options))
-    this.#claim.sendUntilAnswered(this.#claim.startTiming(), send).catch(() => undefined)
+    const send = (options: SendOptions): Promise<unknown> =>
+      lease.end || !this.#unsent.has(name) ? Promise.resolve() : this.#execute(name, text, options)
+    const delivery = new Delivery(this.#claim, this.#claim.startTiming(), send)
+    void (isLarge(text) ? delivery.whileOurs() : delivery.whileAwaited()).catch(() => undefined)
   }
 
   #execute(name: string, value: string, options: SendOptions): Promise<Replies['once.checkpoint']> {
@@ -235,8 +237,8 @@ export class Checkpoints {
   /** Resolves to the text that the record has now. */
   async #send(name: string, text: string, timing: Timing): Promise<string> {
     const { lease } = this.#claim
-    const reply = await this.#claim
-      .sendUntilAnswered(timing, (options) => this.#execute(name, text, options))
+    const reply = await new Delivery(this.#claim, timing, (options) => this.#execute(name, text, options))
+      .whileAwaited(isLarge(text))
       .catch((error) => {
         this.#unsent.set(name, text)
         throw error
@@ -262,6 +264,9 @@ export class Checkpoints {
     this.#claim.report(event, { code: isAlonceError(error) ? error.code : undefined, ...timing.elapsed() })
   }
 }
+
+/** Its tries could keep a line full. So it is sent again as a late result is: in turn. */
+const isLarge = (text: string): boolean => text.length > 8192
 
 const isUnstorable = (error: unknown): boolean => isAlonceError(error) && error.code.startsWith('RESULT_')
 

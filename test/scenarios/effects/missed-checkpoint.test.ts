@@ -1,9 +1,10 @@
 import { randomBytes } from 'node:crypto'
-import { AlonceError, type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
+import { AlonceError, type AlonceEvent, type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { describe, expect, test } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
+import { World } from '../../support/world.ts'
 import { type Actor, outcome, type Stage, stage } from '../idempotency/stage.ts'
 import { overriding } from '../locks/distant.ts'
 
@@ -18,6 +19,39 @@ test('I11 the next turn of a loop gets a value anew that is too large to be stor
     return (await due()).length
   })
   expect(await listed).toBe(2)
+})
+
+test('I11 large steps that an outage has bunched are sent again in turn, and the line recovers', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const memory = memoryStore({ runtime })
+  // It carries one step in 140 ms, and is shared by all that are under way. A request is given up after 1.36 s, as on DynamoDB.
+  let [underWay, isDead] = [0, false]
+  const store = overriding(memory, {
+    async execute(command, options) {
+      if (command.type !== 'once.checkpoint') return memory.execute(command, options)
+      let carriedMs = 0
+      underWay++
+      for (let ms = 0; ms < 3000 && carriedMs < 140; ms += 20) {
+        await sleep(runtime.timer, 20)
+        carriedMs = ms % 1360 === 1340 || isDead ? 0 : carriedMs + 20 / underWay
+      }
+      underWay--
+      if (carriedMs < 140) throw new AlonceError('STORE_UNAVAILABLE', 'No answer.')
+      return memory.execute(command, options)
+    },
+  })
+  const value = randomBytes(30_000).toString('base64')
+  const missedAt: number[] = []
+  for (let key = 0; key < 80; key++) {
+    isDead = key >= 25 && key < 30
+    const onEvent = ({ event }: AlonceEvent) => void (event === 'checkpoint-failed' && missedAt.push(key))
+    void withIdempotency({ store, operation: 'order', key, onEvent }, async ({ checkpoint }) => {
+      for (const name of 'abcd') await checkpoint(name, () => sleep(runtime.timer, 10_000).then(() => value))
+    })
+    await world.advance(2000)
+  }
+  expect(missedAt.filter((key) => key > 50)).toEqual([])
 })
 
 describe.each(backends)('a checkpoint that an outage has missed, on $name', (backend) => {
