@@ -235,7 +235,9 @@ export class LeasedLock implements HeldLock {
     const firstSentAtMs = this.#unansweredSinceMs ?? store.now(startedAt).latest
     const resent = this.#unansweredSinceMs !== undefined
     try {
-      const sending = { resent, firstSentAtMs, timeoutMs: limit.requestMs(startedAt), sentAt: startedAt, ...timing.options }
+      // An operation around the lock has yet to store its result. That matters more: the lease ends soon after the invocation anyway.
+      const timeoutMs = limit.requestMs(startedAt, 1 / 4)
+      const sending = { resent, firstSentAtMs, timeoutMs, sentAt: startedAt, ...timing.options }
       const { outcome } = await store.execute({ type: 'lock.release', key, owner, hint, pending, label }, sending)
       const { requests } = timing.elapsed()
       if (outcome !== 'lost') {

@@ -1,9 +1,13 @@
 import middy from '@middy/core'
 import { currentOperation, type Operation, tryAcquireLock, withIdempotency, withLock } from 'alonce'
+import { memoryStore } from 'alonce/memory'
 import { idempotent, locked } from 'alonce/middy'
+import { type Rows, rowStore } from 'alonce/rows'
 import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import { type Backend, backends } from '../../support/backends.ts'
+import { MemoryRows } from '../../support/memory-rows.ts'
+import { World } from '../../support/world.ts'
 import { type Actor, LEASE, outcome, stage, work } from '../idempotency/stage.ts'
 
 const base = ({ store, onEvent }: Actor) => ({ store, onEvent, operation: 'pay', key: () => 'p1', leaseMs: LEASE })
@@ -229,3 +233,26 @@ test.each(Array.from({ length: 16 }, (_, ticks) => ticks))(
     expect(isCharging).toBe(false)
   },
 )
+
+test('I11 releases that hang leave the operation around them the time to store its result', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const [store, rows] = [memoryStore({ runtime }), new MemoryRows(() => world.now)]
+  let isDead = false
+  const alive = <A>(ask: () => Promise<A>) => (isDead ? new Promise<A>(() => undefined) : ask())
+  const dying: Rows = {
+    name: 'rows',
+    load: (key) => alive(() => rows.load(key)),
+    swap: (...swap) => alive(() => rows.swap(...swap)),
+  }
+  const endMs = world.now + 3000
+  const common = { context: { getRemainingTimeInMillis: () => endMs - world.now }, onEvent: () => undefined }
+  const locks = { ...common, store: rowStore(dying, { runtime }) }
+  const under = (depth: number): Promise<unknown> =>
+    withLock({ ...locks, key: depth }, () => {
+      isDead = depth === 1
+      return isDead || under(depth - 1)
+    })
+  await world.run(withIdempotency({ ...common, store, operation: 'pay', key: 1 }, () => under(3)))
+  expect(endMs - world.now).toBeGreaterThan(1000)
+})
