@@ -203,7 +203,7 @@ export class Checkpoints {
     const send = (options: SendOptions): Promise<unknown> =>
       lease.end || !this.#unsent.has(name) ? Promise.resolve() : this.#execute(name, text, options)
     const delivery = new Delivery(this.#claim, this.#claim.startTiming(), send)
-    void (isLarge(text) ? delivery.whileOurs() : delivery.whileAwaited()).catch(() => undefined)
+    void (isLarge(text) ? delivery.forAWhile() : delivery.whileAwaited()).catch(() => undefined)
   }
 
   #execute(name: string, value: string, options: SendOptions): Promise<Replies['once.checkpoint']> {

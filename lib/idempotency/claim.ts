@@ -170,6 +170,13 @@ export class Delivery<R> {
     return this.#repeat(leftMs, () => this.#inTurn(() => this.#sendOnce(this.#now())))
   }
 
+  /** The same for a step, whose lease is renewed meanwhile: so only for as long as a caller would wait. */
+  forAWhile(): Promise<R> {
+    const endMs = this.#timing.startedAt.monotonic + PATIENCE_MS
+    const leftMs = (now: ClockReading): number => Math.min(endMs - now.monotonic, this.#claim.lease.recordLeftMs(now))
+    return this.#repeat(leftMs, () => this.#inTurn(() => this.#sendOnce(this.#now()), leftMs(this.#now())))
+  }
+
   /** An owner may complete while nobody has taken over (V7), and in an outage nobody can. `undefined`: it is given up. */
   afterLease(bytes: number): Promise<R | undefined> {
     const { lease, call } = this.#claim

@@ -54,6 +54,26 @@ test('I11 large steps that an outage has bunched are sent again in turn, and the
   expect(missedAt.filter((key) => key > 50)).toEqual([])
 })
 
+test('I11 a large step that never gets through is not sent for as long as its attempt lasts: its tries may keep renewals out', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const memory = memoryStore({ runtime })
+  const sentAtMs: number[] = []
+  const store = overriding(memory, {
+    execute: (command, options) =>
+      command.type === 'once.checkpoint' && sentAtMs.push(world.now)
+        ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'No answer.'))
+        : memory.execute(command, options),
+  })
+  void withIdempotency({ store, operation: 'order', key: 1, onEvent: () => undefined }, async ({ checkpoint }) => {
+    await checkpoint('list', () => randomBytes(20_000).toString('base64'))
+    await never
+  })
+  await world.advance(120_000)
+  expect(Math.max(...sentAtMs) - Math.min(...sentAtMs)).toBeLessThanOrEqual(20_000)
+  expect(sentAtMs.length).toBeGreaterThan(5)
+})
+
 describe.each(backends)('a checkpoint that an outage has missed, on $name', (backend) => {
   test('I11 the next turn of a loop gets its value anew, without what the code has done to the first', async () => {
     const s = await stage(backend)
