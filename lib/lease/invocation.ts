@@ -97,9 +97,9 @@ export class TimeLimit {
     return leftMs === Number.POSITIVE_INFINITY ? ms : Math.max(0, Math.min(ms, leftMs - Math.max(250, leftMs * 0.2)))
   }
 
-  /** The time for one request to the store, at most this `share` of what is left; `undefined`: the store's own bound. */
-  requestMs(now: ClockReading, share = 1): number | undefined {
-    return this.isSet ? Math.max(MIN_REQUEST_MS, this.spareMs(this.leftMs(now) * share, now)) : undefined
+  /** The time for one request to the store; `undefined`: the store's own bound. */
+  requestMs(now: ClockReading): number | undefined {
+    return this.isSet ? Math.max(MIN_REQUEST_MS, this.spareMs(Number.POSITIVE_INFINITY, now)) : undefined
   }
 
   /**

@@ -8,6 +8,7 @@ import type { Hint } from '../records/command.ts'
 import type { Fence, Holder } from '../records/record.ts'
 import { sleep } from '../runtime.ts'
 import { lateResultsOf } from '../stores/late-results.ts'
+import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced, type Guard } from './fenced.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
@@ -44,6 +45,7 @@ export interface Lock extends AsyncDisposable, Disposable {
   /**
    * Gives the lock back. Safe to call again, and after a loss: what another holds now is left alone. Never throws, so in a `finally` it
    * can't undo a success. After the event `release-failed`, the lock is free at the lease's end, or when another call gets through.
+   * With a `context`, it waits for half of what is left of the invocation at most.
    */
   release(): Promise<void>
   /** Cancels a transaction of your own once another has taken the lock over: `guard()` on DynamoDB, `guard({ within })` on PostgreSQL. */
@@ -95,6 +97,7 @@ export interface LockGrant extends Grant {
 
 /** A renewal that finds its row locked pauses for up to half a second. */
 const MAX_GIVE_WAY_MS = 600
+const MIN_RELEASE_MS = 100
 
 /** Its fields are private, so that printing a handle shows no owner. */
 export class LeasedLock implements HeldLock {
@@ -161,7 +164,15 @@ export class LeasedLock implements HeldLock {
     this.assertHeld()
   }
 
-  readonly release = (): Promise<void> => this.giveBack().catch(() => undefined) // told by the event `release-failed`
+  readonly release = async (): Promise<void> => {
+    const { store, limit } = this.#request
+    const ended = this.giveBack().catch(() => undefined) // told by the event `release-failed`
+    if (!limit.isSet) return ended
+    // An operation around the lock needs as much time for its result. The tries go on meanwhile.
+    const over = new AbortController()
+    void ended.then(() => over.abort())
+    await sleep(store.runtime.timer, Math.max(MIN_RELEASE_MS, limit.leftMs(readClock(store.runtime.clock)) / 2), over.signal)
+  }
 
   giveBack(): Promise<void> {
     this.#lease.look()
@@ -235,9 +246,7 @@ export class LeasedLock implements HeldLock {
     const firstSentAtMs = this.#unansweredSinceMs ?? store.now(startedAt).latest
     const resent = this.#unansweredSinceMs !== undefined
     try {
-      // An operation around the lock has yet to store its result. That matters more: the lease ends soon after the invocation anyway.
-      const timeoutMs = limit.requestMs(startedAt, 1 / 4)
-      const sending = { resent, firstSentAtMs, timeoutMs, sentAt: startedAt, ...timing.options }
+      const sending = { resent, firstSentAtMs, timeoutMs: limit.requestMs(startedAt), sentAt: startedAt, ...timing.options }
       const { outcome } = await store.execute({ type: 'lock.release', key, owner, hint, pending, label }, sending)
       const { requests } = timing.elapsed()
       if (outcome !== 'lost') {

@@ -253,6 +253,23 @@ test('I11 releases that hang leave the operation around them the time to store i
       isDead = depth === 1
       return isDead || under(depth - 1)
     })
-  await world.run(withIdempotency({ ...common, store, operation: 'pay', key: 1 }, () => under(3)))
-  expect(endMs - world.now).toBeGreaterThan(1000)
+  await world.run(withIdempotency({ ...common, store, operation: 'pay', key: 1 }, () => under(2)))
+  expect(endMs - world.now).toBeGreaterThan(600)
+})
+
+test('L8 such a release is still sent again: its own invocation may ask for the lock next', async () => {
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  let swaps = 0
+  const swap: Rows['swap'] = (...swap) => (++swaps === 2 ? new Promise(() => undefined) : rows.swap(...swap))
+  const store = rowStore({ name: 'rows', load: (key) => rows.load(key), swap }, { runtime: world.client() })
+  const endMs = world.now + 3000
+  const options = {
+    store,
+    key: 'account',
+    context: { getRemainingTimeInMillis: () => endMs - world.now },
+    onEvent: () => undefined,
+  }
+  await world.run(withLock(options, () => 'first'))
+  expect(await world.run(withLock({ ...options, waitMs: 0 }, () => 'second'))).toBe('second')
 })
