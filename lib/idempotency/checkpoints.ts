@@ -43,6 +43,7 @@ export class Checkpoints {
   readonly #unsent = new Map<string, string>()
   /** For those. 0 after one wait in vain: a store that refuses only them would use up the time of every step. */
   #patienceMs: number | undefined
+  #catchingUp: Promise<void> | undefined
   /** `closing`: only within a step may another begin. */
   #state: 'open' | 'closing' | 'closed' = 'open'
 
@@ -117,6 +118,18 @@ export class Checkpoints {
     for (const sent of await this.#sendUnsent(patienceMs)) if ('reason' in sent && !isUnstorable(sent.reason)) throw sent.reason
   }
 
+  /** Steps that end together would else each send them all. */
+  #catchUpTogether(): Promise<void> {
+    this.#catchingUp ??= this.catchUp(this.#patienceMs ?? this.#sparedMs())
+      .catch(() => {
+        this.#patienceMs = 0
+      })
+      .finally(() => {
+        this.#catchingUp = undefined
+      })
+    return this.#catchingUp
+  }
+
   /** Each by itself: the store may keep refusing one of them. */
   #sendUnsent(patienceMs?: number): Promise<PromiseSettledResult<string>[]> {
     return Promise.allSettled(
@@ -145,10 +158,7 @@ export class Checkpoints {
     this.failedForGood.delete(name)
     const kept = await this.#save(name, value)
     // The store answers again. An event has told of them, and the next step tries once more.
-    if (!this.#unsent.has(name))
-      await this.catchUp(this.#patienceMs ?? this.#sparedMs()).catch(() => {
-        this.#patienceMs = 0
-      })
+    if (!this.#unsent.has(name) && this.#unsent.size > 0) await this.#catchUpTogether()
     this.#claim.lease.look()
     return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
   }

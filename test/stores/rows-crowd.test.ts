@@ -293,6 +293,37 @@ test('I11 a step whose answer is lost is found, and one that was taken along is 
   expect(await sentTogether(world, store, ['B d 1', 'B e 1', 'B f 1'])).toEqual(Array(3).fill('may be applied'))
 })
 
+test('I11 a small step does not wait for the tries of a large one that the database refuses', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const rows = distant(new MemoryRows(() => world.now), runtime, 2)
+  const full = new AlonceError('STORE_UNAVAILABLE', 'The disk is full.', { maybeApplied: false })
+  const swap: Rows['swap'] = (key, version, next) =>
+    next.body.length > 100_000 ? Promise.reject(full) : rows.swap(key, version, next)
+  const store = rowStore({ ...rows, swap }, { runtime })
+  await sentTogether(world, store, [])
+  const step = { type: 'once.checkpoint', key: ORDER, owner: 'B' } as const
+  store.execute({ ...step, name: 'invoice', value: 'x'.repeat(150_000) }).catch(String)
+  const sinceMs = world.now
+  expect(await world.run(store.execute({ ...step, name: 'charge', value: '1' }))).toEqual({ outcome: 'saved' })
+  expect(world.now - sinceMs).toBeLessThan(300)
+})
+
+test('I11 steps that are sent again, and are there already, share a read', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const store = rowStore(distant(new MemoryRows(() => world.now), runtime, 80), { runtime })
+  const steps = Array.from({ length: 20 }, (_, index) => `B pay-${index} 1`)
+  await sentTogether(world, store, steps)
+  const sinceMs = world.now
+  expect(await sentTogether(world, store, [...steps, 'B new 1', 'B new 2'])).toEqual([
+    ...steps.map(() => 'exists'),
+    'saved',
+    'exists',
+  ])
+  expect(world.now - sinceMs).toBeLessThan(500)
+})
+
 test('I11 a hundred operations with thirty steps each do not crowd a pool', async () => {
   const { world, options } = setUp(4)
   const failed: string[] = []

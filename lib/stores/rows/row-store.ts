@@ -176,7 +176,7 @@ class RowStore implements Store {
         if (record && record !== known.record) {
           // Every other try goes alone: the database may refuse one of the steps.
           const takesOthers = command.type === 'once.checkpoint' && failures % 2 === 0
-          joint = takesOthers ? this.#steps.join(record, command, moment) : { record, calls: [] }
+          joint = takesOthers ? this.#steps.join(record, command, moment) : { record, replies: [] }
           const answer = await call.swap(key, known.record?.version, rowOf(joint.record))
           if (answer.applied === true) {
             this.#seen.remember(command, joint.record)
@@ -189,13 +189,16 @@ class RowStore implements Store {
           if (++refusals <= 2) continue
           stepAside?.()
           await call.giveWay(key, backOffMs(this.runtime.random, refusals - 2, CROWD_MS))
-        } else if (known.isFresh) return extendedForGood(record, command) ?? reply
+        } else if (known.isFresh) {
+          if (command.type === 'once.checkpoint') this.#steps.found(record, command, moment)
+          return extendedForGood(record, command) ?? reply
+        }
         known = undefined
       } catch (error) {
         known = afterFailure(known, command, call.isHeldBack ? undefined : error)
         failures++
         // An error that would be final may be about another step.
-        if (joint?.calls.length && !isAlonceError(error, 'STORE_UNAVAILABLE')) await call.retryAfter(0, error)
+        if (joint?.replies.length && !isAlonceError(error, 'STORE_UNAVAILABLE')) await call.retryAfter(0, error)
         else await this.#pause(call, error, failures)
       }
     }

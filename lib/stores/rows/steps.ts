@@ -4,10 +4,10 @@ import type { Moment } from '../../records/time.ts'
 import { transition } from '../../records/transition.ts'
 import type { RowsCall } from './call.ts'
 
-/** A record to write, and the calls whose steps it takes along. */
+/** A record to write, and what the calls that wait hear once it is written. */
 export interface Joint {
   readonly record: AlonceRecord
-  readonly calls: readonly RowsCall[]
+  readonly replies: readonly (readonly [RowsCall, Reply])[]
 }
 
 /** The steps of one attempt that are on their way. */
@@ -15,6 +15,8 @@ interface Group {
   readonly steps: Map<RowsCall, OnceCheckpoint>
   /** Resolves when the call that is at work has ended. */
   turn?: Promise<void> | undefined
+  /** Those that were there when it began: what it reads is news for them too. */
+  earlier?: readonly (readonly [RowsCall, OnceCheckpoint])[]
   answered: number
 }
 
@@ -24,10 +26,11 @@ interface Group {
  */
 export class Steps {
   readonly #groups = new Map<string, Group>()
-  readonly #saved = new WeakSet<RowsCall>()
+  readonly #replies = new WeakMap<RowsCall, Reply>()
 
   /** @throws AlonceError what `work` throws; `STORE_UNAVAILABLE` when the call's time is over before its turn */
   async take(call: RowsCall, command: OnceCheckpoint, work: () => Promise<Reply>): Promise<Reply> {
+    if (!isSmall(command)) return work()
     const name = nameOf(command)
     const group: Group = this.#groups.get(name) ?? { steps: new Map(), answered: 0 }
     this.#groups.set(name, group)
@@ -36,7 +39,8 @@ export class Steps {
       while (group.turn !== undefined) {
         const { answered } = group
         await call.standInLine(group.turn, () => group.answered > answered)
-        if (this.#saved.has(call)) return { outcome: 'saved' }
+        const reply = this.#replies.get(call)
+        if (reply) return reply
       }
       return await atWork(group, work)
     } finally {
@@ -47,28 +51,44 @@ export class Steps {
 
   /** `decided`: the record after `command`. It keeps its version, for this is still one write. */
   join(decided: AlonceRecord, command: OnceCheckpoint, moment: Moment): Joint {
-    const calls: RowsCall[] = []
+    const replies: [RowsCall, Reply][] = []
     let record = decided
-    for (const [call, step] of this.#groups.get(nameOf(command))?.steps ?? []) {
+    for (const [call, step] of this.#groupOf(command)?.steps ?? []) {
       const next = transition(record, step, moment)
-      if (next.reply.outcome !== 'saved') continue
+      if (step === command || (next.reply.outcome !== 'saved' && next.reply.outcome !== 'exists')) continue
       call.isTakenAlong = true
-      calls.push(call)
+      replies.push([call, next.reply])
       record = next.record ?? record
     }
-    return { record: { ...record, version: decided.version }, calls }
+    return { record: { ...record, version: decided.version }, replies }
   }
 
-  written({ calls }: Joint): void {
-    for (const call of calls) this.#saved.add(call)
+  written({ replies }: Joint): void {
+    for (const [call, reply] of replies) this.#replies.set(call, reply)
+  }
+
+  /** `record` was read for `command`, which has nothing to write. */
+  found(record: AlonceRecord | undefined, command: OnceCheckpoint, moment: Moment): void {
+    for (const [call, step] of this.#groupOf(command)?.earlier ?? []) {
+      const { reply } = transition(record, step, moment)
+      if (reply.outcome === 'exists') this.#replies.set(call, reply)
+    }
+  }
+
+  #groupOf(command: OnceCheckpoint): Group | undefined {
+    return isSmall(command) ? this.#groups.get(nameOf(command)) : undefined
   }
 }
+
+/** A larger step goes by itself: it may be slow or refused, and the small ones would wait for its tries. */
+const isSmall = ({ value }: OnceCheckpoint): boolean => value.length <= 8192
 
 const nameOf = ({ key, owner }: Command): string => `${owner} ${key}`
 
 async function atWork(group: Group, work: () => Promise<Reply>): Promise<Reply> {
   const { promise, resolve } = Promise.withResolvers<void>()
   group.turn = promise
+  group.earlier = [...group.steps]
   try {
     const reply = await work()
     group.answered++

@@ -74,6 +74,30 @@ test('I11 a large step that never gets through is not sent for as long as its at
   expect(sentAtMs.length).toBeGreaterThan(5)
 })
 
+test('I11 steps that end together after an outage send those that it has missed once, not once each', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const memory = memoryStore({ runtime })
+  const sent: string[] = []
+  let isAway = true
+  const store = overriding(memory, {
+    async execute(command, options) {
+      if (command.type === 'once.checkpoint' && isAway) throw new AlonceError('STORE_UNAVAILABLE', 'No answer.')
+      if (command.type === 'once.checkpoint') sent.push(command.name)
+      await sleep(runtime.timer, 80)
+      return memory.execute(command, options)
+    },
+  })
+  const order = withIdempotency({ store, operation: 'order', key: 1, onEvent: () => undefined }, async ({ checkpoint }) => {
+    await checkpoint('missed', () => sleep(runtime.timer, 1))
+    await sleep(runtime.timer, 15_000)
+    isAway = false
+    await Promise.all([...'abcde'].map((name) => checkpoint(name, () => 1)))
+  })
+  await world.run(order)
+  expect(sent).toEqual([...'abcde', 'missed'])
+})
+
 describe.each(backends)('a checkpoint that an outage has missed, on $name', (backend) => {
   test('I11 the next turn of a loop gets its value anew, without what the code has done to the first', async () => {
     const s = await stage(backend)
