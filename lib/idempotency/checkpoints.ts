@@ -176,7 +176,8 @@ export class Checkpoints {
       const text = textOf(result)
       this.#encoded.set(name, text)
       checkSize(result.body as Uint8Array, MAX_CHECKPOINT_BYTES)
-      while (this.#mustWait(text)) await Promise.race(this.#uploads.keys())
+      const waitsUntilMs = plan.store.runtime.clock.monotonic() + this.#sparedMs()
+      while (this.#mustWait(text, waitsUntilMs)) await Promise.race(this.#uploads.keys())
       timing = this.#startSparing()
       const stored = await this.#upload(name, text, timing)
       this.#report('checkpointed', timing)
@@ -193,13 +194,14 @@ export class Checkpoints {
   }
 
   /** Large steps that went together would share the line, and time each other out. In an outage nobody gains by waiting. */
-  #mustWait(text: string): boolean {
+  #mustWait(text: string, untilMs: number): boolean {
+    if (!isLarge(text) || this.#claim.call.plan.store.runtime.clock.monotonic() >= untilMs) return false
     const sum = [...this.#uploads.values()].reduce((a, b) => a + b, text.length)
     return this.#uploads.size > 0 && sum > MAX_CHECKPOINT_BYTES && this.#unsent.size === 0
   }
 
   #upload(name: string, text: string, timing: Timing): Promise<string> {
-    const stored = this.#send(name, text, timing)
+    const stored = this.#send(name, text, { ...timing, isSentOn: isLarge(text) })
     const ended: Promise<unknown> = Promise.allSettled([stored]).then(() => this.#uploads.delete(ended))
     this.#uploads.set(ended, text.length)
     return stored
@@ -244,11 +246,11 @@ export class Checkpoints {
     }
   }
 
-  /** Resolves to the text that the record has now. */
-  async #send(name: string, text: string, timing: Timing): Promise<string> {
+  /** Resolves to the text that the record has now. `isSentOn`: this is not its last chance, so it may wait for a turn. */
+  async #send(name: string, text: string, timing: Timing & { readonly isSentOn?: boolean }): Promise<string> {
     const { lease } = this.#claim
     const reply = await new Delivery(this.#claim, timing, (options) => this.#execute(name, text, options))
-      .whileAwaited(isLarge(text))
+      .whileAwaited(timing.isSentOn)
       .catch((error) => {
         this.#unsent.set(name, text)
         throw error

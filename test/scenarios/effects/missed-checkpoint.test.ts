@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { AlonceError, type AlonceEvent, type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { describe, expect, test } from 'vitest'
+import { onceKey } from '../../../lib/idempotency/key.ts'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { World } from '../../support/world.ts'
@@ -96,6 +97,49 @@ test('I11 steps that end together after an outage send those that it has missed 
   })
   await world.run(order)
   expect(sent).toEqual([...'abcde', 'missed'])
+})
+
+/** A store whose steps take `ms`, however many are under way, and fail while `isAway`. */
+function farStore(ms: number, isAway = (): boolean => false) {
+  const world = new World()
+  const runtime = world.client()
+  const memory = memoryStore({ runtime })
+  const store = overriding(memory, {
+    async execute(command, options) {
+      if (command.type !== 'once.checkpoint') return memory.execute(command, options)
+      await sleep(runtime.timer, ms)
+      if (isAway()) throw new AlonceError('STORE_UNAVAILABLE', 'No answer.')
+      return memory.execute(command, options)
+    },
+  })
+  const stepsOf = async (key: number) => Object.keys(Object(await memory.read(onceKey('order', { key }))).checkpoints)
+  return { world, stepsOf, options: { store, operation: 'order', onEvent: () => undefined } }
+}
+
+test('I11 large steps that end together do not wait for each other until the time is over', async () => {
+  const { world, options } = farStore(180)
+  const label = randomBytes(110_000).toString('base64')
+  const order = withIdempotency({ ...options, key: 1, timeoutMs: 2000 }, async ({ checkpoint, signal }) => {
+    await Promise.all(Array.from({ length: 15 }, (_, index) => checkpoint(`label-${index}`, () => label)))
+    return signal.aborted ? 'too late' : 'shipped'
+  })
+  expect(await world.run(order)).toBe('shipped')
+})
+
+test('I11 the last sending of a failed attempt’s large step does not wait for a turn', async () => {
+  let isAway = true
+  const { world, stepsOf, options } = farStore(450, () => isAway)
+  const keys = Array.from({ length: 40 }, (_, key) => key)
+  const charge = randomBytes(9000).toString('base64')
+  for (const key of keys)
+    withIdempotency({ ...options, key }, async ({ checkpoint }) => {
+      await checkpoint('charge', () => charge)
+      throw new Error('The network is out')
+    }).catch(String)
+  await world.advance(16_500)
+  isAway = false
+  await world.advance(30_000)
+  expect((await Promise.all(keys.map(stepsOf))).flat()).toHaveLength(40)
 })
 
 describe.each(backends)('a checkpoint that an outage has missed, on $name', (backend) => {
