@@ -56,12 +56,14 @@ test('the example in Python charges once though its result is refused, by the se
   const { address } = await embedded()
   const withNan = exampleIn('python').replace('f"{cents} cents"', 'float("nan")')
   expect(await outputOf(withNan, 'python3')).toBe("charged\n{'receipt': nan}\nNone\n")
-  const front = await balancer((asked, response) => {
-    if (Number(asked.headers['content-length']) < 1000) return passOn(asked, response, address)
-    asked.resume().on('end', () => response.writeHead(413).end('<html>'))
-  })
-  const large = exampleIn('python').replace('f"{cents} cents"', '"x" * 1000')
-  expect(await outputOf(large, 'python3', front)).toMatch(/^charged\n.*\nNone\n$/)
+  for (const refusal of ['<html>', '{"message":"Too large"}']) {
+    const front = await balancer((asked, response) => {
+      if (Number(asked.headers['content-length']) < 1000) return passOn(asked, response, address)
+      asked.resume().on('end', () => response.writeHead(413).end(refusal))
+    })
+    const large = exampleIn('python').replace('f"{cents} cents"', '"x" * 1000').replaceAll('order-17', `order-${refusal.length}`)
+    expect(await outputOf(large, 'python3', front)).toMatch(/^charged\n.*\nNone\n$/)
+  }
 })
 
 test('the example in Python does not charge on the rest of a lease, and gives it back', async () => {
@@ -74,15 +76,15 @@ test('the example in Python does not charge on the rest of a lease, and gives it
   expect(paths).toEqual(['begin', 'abandon'])
 })
 
-test('the example in Python sends its result again after a balancer’s 502 and 504', async () => {
+test('the example in Python sends its result again after a balancer’s refusals, and after a round of them', async () => {
   const { address } = await embedded()
-  const failures = [502, 504]
+  const failures = [429, 500, 502, 504]
   const front = await balancer((asked, response) => {
     const failure = asked.url?.endsWith('/complete') && failures.shift()
     if (failure) return void response.writeHead(failure).end('<html>')
     passOn(asked, response, address)
   })
-  expect(await outputOf(exampleIn('python'), 'python3', front)).toBe(
+  expect(await outputOf(exampleIn('python').replace('most=120', 'most=3'), 'python3', front)).toBe(
     "charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n",
   )
   expect(failures).toEqual([])
