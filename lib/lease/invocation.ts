@@ -27,7 +27,7 @@ function remainingMs(context: LambdaContext | undefined): number {
   throw new AlonceError('LEASE_EXPIRED', `The invocation ended ${-ms} ms ago, so nothing was run. Pass the current context.`)
 }
 
-function isInOperation(context: LambdaContext | undefined): boolean {
+export function isInOperation(context: LambdaContext | undefined): boolean {
   const handles: (Signalling | undefined)[] = outwards(innermost('operations'), isOver).map((run) => run.operation)
   // A middleware puts its handle into the context, from which that of a middy within it inherits.
   for (let at = Object(context); at; at = Object.getPrototypeOf(at)) handles.push(at.alonce?.operation)

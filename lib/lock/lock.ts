@@ -45,7 +45,7 @@ export interface Lock extends AsyncDisposable, Disposable {
   /**
    * Gives the lock back. Safe to call again, and after a loss: what another holds now is left alone. Never throws, so in a `finally` it
    * can't undo a success. After the event `release-failed`, the lock is free at the lease's end, or when another call gets through.
-   * With a `context`, it waits for half of what is left of the invocation at most.
+   * With a `context`, and within an operation, it waits for half of what is left of the invocation at most.
    */
   release(): Promise<void>
   /** Cancels a transaction of your own once another has taken the lock over: `guard()` on DynamoDB, `guard({ within })` on PostgreSQL. */
@@ -165,10 +165,10 @@ export class LeasedLock implements HeldLock {
   }
 
   readonly release = async (): Promise<void> => {
-    const { store, limit } = this.#request
+    const { store, limit, sharesLimit } = this.#request
     const ended = this.giveBack().catch(() => undefined) // told by the event `release-failed`
-    if (!limit.isSet) return ended
-    // An operation around the lock needs as much time for its result. The tries go on meanwhile.
+    if (!sharesLimit) return ended
+    // The operation needs as much time for its result. The tries go on meanwhile.
     const over = new AbortController()
     void ended.then(() => over.abort())
     await sleep(store.runtime.timer, Math.max(MIN_RELEASE_MS, limit.leftMs(readClock(store.runtime.clock)) / 2), over.signal)

@@ -1,6 +1,6 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { type AlonceEvent, emit, isPromise, type LockEventName } from '../events.ts'
-import { type LambdaContext, TimeLimit } from '../lease/invocation.ts'
+import { isInOperation, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
 import { type KeyPart, lockKey, lockName } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
 import { readClock } from '../stores/server-clock.ts'
@@ -13,6 +13,8 @@ export interface LockRequest
   readonly key: RecordKey
   /** Of the invocation. */
   readonly limit: TimeLimit
+  /** An operation around the lock must store its result within that limit. */
+  readonly sharesLimit: boolean
 }
 
 const MAX_REQUEST_ID = 64
@@ -28,12 +30,13 @@ export function lockRequests<A extends readonly unknown[]>(
   // It is refused below. Should it reject as well, nobody is there to hear it, and the process would end.
   if (isPromise(key)) key.then(undefined, () => undefined)
   const limit = TimeLimit.ofInvocation(context, readClock(settings.store.runtime.clock))
+  const sharesLimit = limit.isSet && isInOperation(context)
   const requestId = typeof context?.awsRequestId === 'string' ? context.awsRequestId.slice(0, MAX_REQUEST_ID) : undefined
   const { several, label = requestId, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent } = settings
   // Field by field: V8 is slow to leave fields out of a copy, and to add some.
   const requestFor = (part: KeyPart): LockRequest => {
     const [name, key] = [lockName(part), lockKey(part)]
-    return { name, key, limit, label, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent }
+    return { name, key, limit, sharesLimit, label, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent }
   }
   if (!several) return [requestFor(key)]
   if (!Array.isArray(key)) throw new AlonceError('KEY_INVALID', 'What "keys" returns must be an array of keys.')

@@ -257,13 +257,13 @@ test('I11 releases that hang leave the operation around them the time to store i
   expect(endMs - world.now).toBeGreaterThan(600)
 })
 
-test('L8 such a release is still sent again: its own invocation may ask for the lock next', async () => {
+test('L8 without an operation around it, a release is awaited through its second try: the caller may ask for the lock next', async () => {
   const world = new World()
   const rows = new MemoryRows(() => world.now)
   let swaps = 0
   const swap: Rows['swap'] = (...swap) => (++swaps === 2 ? new Promise(() => undefined) : rows.swap(...swap))
   const store = rowStore({ name: 'rows', load: (key) => rows.load(key), swap }, { runtime: world.client() })
-  const endMs = world.now + 3000
+  const endMs = world.now + 1450
   const options = {
     store,
     key: 'account',
