@@ -293,6 +293,21 @@ test('I11 a step whose answer is lost is found, and one that was taken along is 
   expect(await sentTogether(world, store, ['B d 1', 'B e 1', 'B f 1'])).toEqual(Array(3).fill('may be applied'))
 })
 
+test('V6 a step that was taken along by a write without an answer is uncertain, not lost, once its record is gone', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const memory = new MemoryRows(() => world.now)
+  const rows = distant(memory, runtime, 20)
+  const swap: Rows['swap'] = async (key, version, next) => {
+    const answer = await rows.swap(key, version, next)
+    if (!next.body.includes('late') || !answer.applied) return answer
+    memory.lose()
+    return new Promise(() => undefined)
+  }
+  const outcomes = await sentTogether(world, rowStore({ ...rows, swap }, { runtime }), ['B a 1', 'B b late', 'B c 1'])
+  expect(outcomes).toEqual(['saved', 'uncertain', 'uncertain'])
+})
+
 test('I11 a small step does not wait for the tries of a large one that the database refuses', async () => {
   const world = new World()
   const runtime = world.client()

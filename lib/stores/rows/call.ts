@@ -43,8 +43,6 @@ function started<A>(request: () => Promise<A>): Promise<A> {
 export class RowsCall {
   /** See `Backlog`. */
   rank: Rank = 'begun'
-  /** See `Steps`: the write of another call may have applied its command. */
-  isTakenAlong = false
   readonly #connection: Connection
   readonly #call: Call
   readonly #key: string | undefined
@@ -159,18 +157,18 @@ export class RowsCall {
       const asked = this.ask((rows) => rows.swap(key, version, { ...next, untilMs }), next.body.length)
       if (isFirstUpload && !this.#call.resent) this.#connection.activity.note(asked)
       const answer = await asked
-      if (answer.applied === 'unknown') this.#doubt()
+      if (answer.applied === 'unknown') this.doubt()
       if (answer.applied !== true) return this.#afresh(key, answer)
       // What is written stands, whatever becomes of a second look; and a lease can't wait for one.
       return this.rank === 'renewal' ? answer : Promise.resolve(this.#afresh(key, answer)).catch(() => answer)
     } catch (error) {
-      if (isAlonceError(error, 'STORE_UNAVAILABLE') && (error.maybeApplied ?? true)) this.#doubt()
+      if (isAlonceError(error, 'STORE_UNAVAILABLE') && (error.maybeApplied ?? true)) this.doubt()
       throw error
     }
   }
 
-  /** The last swap may have been applied, or may still be. */
-  #doubt(): void {
+  /** The last swap may have been applied, or may still be; or that of another call, which takes this one's step along. */
+  doubt(): void {
     this.#call.resent = true
     this.#firstSentAtMs ??= this.#sentAtMs
   }
@@ -197,7 +195,7 @@ export class RowsCall {
     this.#failure ??= new AlonceError('STORE_UNAVAILABLE', message, {
       cause: this.#cause,
       key: this.#connection.activity.isSeenSince(this.#mark) ? this.#key : this.#contendedKey,
-      maybeApplied: this.#call.resent || this.isTakenAlong,
+      maybeApplied: this.#call.resent,
     })
     throw this.#failure
   }

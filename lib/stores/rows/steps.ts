@@ -56,7 +56,7 @@ export class Steps {
     for (const [call, step] of this.#groupOf(command)?.steps ?? []) {
       const next = transition(record, step, moment)
       if (step === command || (next.reply.outcome !== 'saved' && next.reply.outcome !== 'exists')) continue
-      call.isTakenAlong = true
+      call.doubt()
       replies.push([call, next.reply])
       record = next.record ?? record
     }
