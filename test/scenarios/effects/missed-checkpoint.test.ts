@@ -126,6 +126,21 @@ test('I11 large steps that end together do not wait for each other until the tim
   expect(await world.run(order)).toBe('shipped')
 })
 
+test('I11 while large steps take turns, those that fail later join them at once', async () => {
+  let sendings = 0
+  const { world, options } = farStore(450, () => ++sendings > 0)
+  const label = randomBytes(9000).toString('base64')
+  for (let key = 0; key < 30; key++) {
+    if (key === 10) await world.advance(11_000)
+    void withIdempotency({ ...options, key }, ({ checkpoint }) => checkpoint('label', () => label).then(() => never))
+  }
+  await world.advance(2000)
+  sendings = 0
+  await world.advance(4500)
+  expect(sendings).toBeGreaterThan(0)
+  expect(sendings).toBeLessThanOrEqual(11)
+})
+
 test('I11 the last sending of a failed attempt’s large step does not wait for a turn', async () => {
   let isAway = true
   const { world, stepsOf, options } = farStore(450, () => isAway)

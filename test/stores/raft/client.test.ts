@@ -44,6 +44,22 @@ test.each([
   expect(await world.run(read)).toBe(expected)
 })
 
+test('I33 nor is it an outage if the first reading of the time waits behind a large answer', async () => {
+  const world = new World()
+  const link: Link = {
+    name: 'server',
+    heard: 0,
+    get downloadedBytes() {
+      return world.now
+    },
+    send: () => () => true,
+    reset: () => undefined,
+  }
+  const store = new RaftClient({ ...callSettings({ runtime: world.client() }), link })
+  const options = { store, operation: 'charge', key: 1, onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  expect(await world.run(withIdempotency(options, () => 'ran').catch(({ code }) => code))).toBe('STORE_UNAVAILABLE')
+})
+
 test('I48 a standstill is no outage where the answer with the time is read before any timer fires', async () => {
   const world = new World()
   const runtime = world.client()
