@@ -1,4 +1,5 @@
 import { readFileSync, realpathSync } from 'node:fs'
+import { unescape as decoded } from 'node:querystring'
 import { readable, refuseUnknown } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { emitWarning } from '../events.ts'
@@ -51,7 +52,7 @@ export interface SqliteRows extends Rows {
 function opened(path: string | undefined): SqliteDatabase {
   if (typeof path !== 'string' || nameIn(path) === '') throw configInvalid('path', 'must be the name of a file.')
   if (path.startsWith('sqlite:')) throw configInvalid('path', 'is a URL, and would name another file. Give it to openStore.')
-  if (WITHOUT_LOCKS.test(path))
+  if (WITHOUT_LOCKS.test(decoded(path)))
     throw configInvalid(
       'path',
       "turns SQLite's locks off, so two processes would both run. Leave that out, and take a local disk.",
@@ -73,7 +74,7 @@ function opened(path: string | undefined): SqliteDatabase {
   }
 }
 
-const WITHOUT_LOCKS = /^file:.*[?&](nolock=(1|on|yes|true)|vfs=\w+-none)(&|#|$)/i
+const WITHOUT_LOCKS = /^file:.*[?&](nolock=(?!(0|off|no|false)(&|#|$))|vfs=\w+-none(&|#|$))/i
 
 let hasWarned = false
 

@@ -272,7 +272,7 @@ test('a wrong option is told at construction', () => {
   // SQLite makes a private, temporary database of each.
   for (const path of ['', 'file:', 'file://', 'file:?mode=rwc', 'file://localhost'])
     expect(optionOf({ path })).toMatch(/must be the name of a file/)
-  for (const query of ['nolock=1', 'mode=rwc&nolock=yes', 'vfs=unix-none', 'vfs=win32-none'])
+  for (const query of ['nolock=1', 'mode=rwc&nolock=yes', 'nolock=2', '%6eolock=01', 'vfs=unix-none', 'vfs=win32%2Dnone'])
     expect(optionOf({ path: `file:${join(folder, 'a.db')}?${query}` })).toMatch(/^path: .*locks off/)
   expect(optionOf({ path: `file:${join(folder, 'a.db')}?nolock=0` })).toBeUndefined()
   expect(optionOf({ database: new DatabaseSync(':memory:') })).toMatch(/^database: /)
