@@ -87,13 +87,19 @@ describe('streams are refused, and what they were for does not happen again', ()
 })
 
 describe('Lambda', () => {
-  test.each([[undefined], [null], ['text'], [{}], [{ Records: [] }], [{ httpMethod: 1 }]])(
-    'an event that is no HTTP request is refused: %j',
-    async (event) => {
-      const handler = httpIdempotency(async (_event: unknown) => expect.unreachable(), options())
-      await expect(handler(event, context)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'event' })
-    },
-  )
+  // The last is of a mapping template: all its paths would read alike.
+  test.each([
+    [undefined],
+    [null],
+    ['text'],
+    [{}],
+    [{ Records: [] }],
+    [{ httpMethod: 1 }],
+    [{ httpMethod: 'POST', path: { id: 1 } }],
+  ])('an event that is no HTTP request is refused: %j', async (event) => {
+    const handler = httpIdempotency(async (_event: unknown) => expect.unreachable(), options())
+    await expect(handler(event, context)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'event' })
+  })
 
   test.each([
     ['text', 'Hello'],

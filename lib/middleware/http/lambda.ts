@@ -201,9 +201,11 @@ interface HttpEvent {
 
 /** @throws AlonceError `CONFIG_INVALID` when it is no HTTP event */
 function formOf(event: unknown): EventForm {
-  const { httpMethod, multiValueHeaders, requestContext } = (event ?? {}) as HttpEvent
+  const { httpMethod, path, multiValueHeaders, requestContext } = (event ?? {}) as HttpEvent
   if (typeof requestContext?.http?.method === 'string') return 'http'
-  if (typeof httpMethod === 'string') return requestContext?.elb ? (multiValueHeaders ? 'alb-multi' : 'alb') : 'rest'
+  // A mapping template may make an object of the path, which would read like any other.
+  if (typeof httpMethod === 'string' && Object(path) !== path)
+    return requestContext?.elb ? (multiValueHeaders ? 'alb-multi' : 'alb') : 'rest'
   const message =
     'The event is none of API Gateway, a Function URL or a load balancer: httpIdempotency reads the key from an HTTP request. Use makeIdempotent for other events.'
   throw new AlonceError('CONFIG_INVALID', message, { option: 'event' })
