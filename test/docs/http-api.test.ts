@@ -19,6 +19,8 @@ async function balancer(listener: RequestListener): Promise<string> {
 
 const exampleIn = (language: string): string => new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, 'ms').exec(page)?.[1] ?? ''
 
+const hurried = (example: string): string => example.replace('sleep(0.5)', 'sleep(0)')
+
 async function outputOf(example: string, program: string, given?: string): Promise<string> {
   const address = given ?? (await embedded()).address
   const env = { ...process.env, no_proxy: '*' }
@@ -62,7 +64,7 @@ test('the example in Python charges once though its result is refused, by the se
       asked.resume().on('end', () => response.writeHead(413).end(refusal))
     })
     const large = exampleIn('python').replace('f"{cents} cents"', '"x" * 1000').replaceAll('order-17', `order-${refusal.length}`)
-    expect(await outputOf(large, 'python3', front)).toMatch(/^charged\n.*\nNone\n$/)
+    expect(await outputOf(hurried(large), 'python3', front)).toMatch(/^charged\n.*\nNone\n$/)
   }
 })
 
@@ -76,15 +78,15 @@ test('the example in Python does not charge on the rest of a lease, and gives it
   expect(paths).toEqual(['begin', 'abandon'])
 })
 
-test('the example in Python sends its result again after a balancer’s refusals, and after a round of them', async () => {
+test('the example in Python keeps its result through a balancer’s error pages, also for more than a round', async () => {
   const { address } = await embedded()
-  const failures = [429, 500, 502, 504]
+  const failures = [404, 429, 500, 502, 504, 521, 403, 408]
   const front = await balancer((asked, response) => {
-    const failure = asked.url?.endsWith('/complete') && failures.shift()
+    const failure = !asked.url?.endsWith('/begin') && failures.shift()
     if (failure) return void response.writeHead(failure).end('<html>')
     passOn(asked, response, address)
   })
-  expect(await outputOf(exampleIn('python').replace('most=120', 'most=3'), 'python3', front)).toBe(
+  expect(await outputOf(hurried(exampleIn('python')).replace('most=8', 'most=2'), 'python3', front)).toBe(
     "charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n",
   )
   expect(failures).toEqual([])
