@@ -3,7 +3,7 @@ import { checkOnce, hasRun } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { innermost, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
-import type { Replies, SendOptions } from '../records/command.ts'
+import { isLargeStep, type Replies, type SendOptions } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
 import { keepingAlive } from '../runtime.ts'
 import { type Claim, Delivery } from './claim.ts'
@@ -195,13 +195,13 @@ export class Checkpoints {
 
   /** Large steps that went together would share the line, and time each other out. In an outage nobody gains by waiting. */
   #mustWait(text: string, untilMs: number): boolean {
-    if (!isLarge(text) || this.#claim.call.plan.store.runtime.clock.monotonic() >= untilMs) return false
+    if (!isLargeStep(text) || this.#claim.call.plan.store.runtime.clock.monotonic() >= untilMs) return false
     const sum = [...this.#uploads.values()].reduce((a, b) => a + b, text.length)
     return this.#uploads.size > 0 && sum > MAX_CHECKPOINT_BYTES && this.#unsent.size === 0
   }
 
   #upload(name: string, text: string, timing: Timing): Promise<string> {
-    const stored = this.#send(name, text, { ...timing, isSentOn: isLarge(text) })
+    const stored = this.#send(name, text, { ...timing, isSentOn: isLargeStep(text) })
     const ended: Promise<unknown> = Promise.allSettled([stored]).then(() => this.#uploads.delete(ended))
     this.#uploads.set(ended, text.length)
     return stored
@@ -215,7 +215,7 @@ export class Checkpoints {
     const send = (options: SendOptions): Promise<unknown> =>
       lease.end || !this.#unsent.has(name) ? Promise.resolve() : this.#execute(name, text, options)
     const delivery = new Delivery(this.#claim, this.#claim.startTiming(), send)
-    void (isLarge(text) ? delivery.forAWhile() : delivery.whileAwaited()).catch(() => undefined)
+    void (isLargeStep(text) ? delivery.forAWhile() : delivery.whileAwaited()).catch(() => undefined)
   }
 
   #execute(name: string, value: string, options: SendOptions): Promise<Replies['once.checkpoint']> {
@@ -276,9 +276,6 @@ export class Checkpoints {
     this.#claim.report(event, { code: isAlonceError(error) ? error.code : undefined, ...timing.elapsed() })
   }
 }
-
-/** Its tries could keep a line full. So it is sent again as a late result is: in turn. */
-const isLarge = (text: string): boolean => text.length > 8192
 
 const isUnstorable = (error: unknown): boolean => isAlonceError(error) && error.code.startsWith('RESULT_')
 

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { AlonceError, type AlonceEvent, acquireLock, type Lock, type Store, withIdempotency, withLock } from 'alonce'
 import { postgresRows } from 'alonce/postgres'
 import { quorumStore } from 'alonce/quorum'
@@ -249,18 +250,20 @@ async function stepsKept(world: World, store: Store, values: readonly string[], 
 }
 
 test.each([
-  ['rows', 80],
-  ['rows', 300],
-  ['a quorum', 80],
+  ['rows', 80, 4],
+  ['rows', 300, 4],
+  ['rows', 80, 9000],
+  ['a quorum', 80, 4],
+  ['a quorum', 80, 20_000],
 ])(
-  'I11 thirty steps that end together share their writes, and are stored within three seconds: %s, %i ms away',
-  async (kind, ms) => {
+  'I11 thirty steps that end together share their writes, and are stored within three seconds: %s, %i ms away, %i bytes each',
+  async (kind, ms, bytes) => {
     const world = new World()
     const runtime = world.client()
     const members = ['a', 'b', 'c'].map((name) => ({ ...distant(new MemoryRows(() => world.now), runtime, ms), name }))
     const store = kind === 'rows' ? rowStore(members[0] as Rows, { runtime }) : quorumStore(members, { runtime })
     const sinceMs = world.now
-    expect(await stepsKept(world, store, Array(30).fill('paid'), 3000)).toHaveLength(30)
+    expect(await stepsKept(world, store, Array(30).fill(randomBytes(bytes).toString('base64')), 3000)).toHaveLength(30)
     expect(world.now - sinceMs).toBeLessThan(3000)
   },
 )
@@ -322,6 +325,21 @@ test('I11 a small step does not wait for the tries of a large one that the datab
   const sinceMs = world.now
   expect(await world.run(store.execute({ ...step, name: 'charge', value: '1' }))).toEqual({ outcome: 'saved' })
   expect(world.now - sinceMs).toBeLessThan(300)
+})
+
+test('I11 a large step is taken along by one write that fails, and by no more', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const rows = distant(new MemoryRows(() => world.now), runtime, 20)
+  const full = new AlonceError('STORE_UNAVAILABLE', 'The disk is full.', { maybeApplied: false })
+  const refused: string[] = []
+  const swap: Rows['swap'] = (key, version, next) => {
+    if (!next.body.includes('charge')) return rows.swap(key, version, next)
+    return refused.length < 3 && refused.push(next.body) ? Promise.reject(full) : rows.swap(key, version, next)
+  }
+  const steps = ['B first 1', 'B charge 1', 'B mail 1', `B invoice ${'x'.repeat(20_000)}`]
+  await sentTogether(world, rowStore({ ...rows, swap }, { runtime }), steps)
+  expect(refused.map((body) => body.match(/mail|invoice/g)?.sort())).toEqual([['invoice', 'mail'], undefined, ['mail']])
 })
 
 test('I11 steps that are sent again, and are there already, share a read', async () => {

@@ -175,8 +175,7 @@ class RowStore implements Store {
         const { record, reply } = decide(known.record, command, moment)
         if (record && record !== known.record) {
           // Every other try goes alone: the database may refuse one of the steps.
-          const takesOthers = command.type === 'once.checkpoint' && failures % 2 === 0
-          joint = takesOthers ? this.#steps.join(record, command, moment) : { record, replies: [] }
+          joint = failures % 2 === 0 ? this.#steps.join(call, record, moment) : { record, replies: [] }
           const answer = await call.swap(key, known.record?.version, rowOf(joint.record))
           if (answer.applied === true) {
             this.#seen.remember(command, joint.record)
@@ -190,13 +189,14 @@ class RowStore implements Store {
           stepAside?.()
           await call.giveWay(key, backOffMs(this.runtime.random, refusals - 2, CROWD_MS))
         } else if (known.isFresh) {
-          if (command.type === 'once.checkpoint') this.#steps.found(record, command, moment)
+          this.#steps.found(call, record, moment)
           return extendedForGood(record, command) ?? reply
         }
         known = undefined
       } catch (error) {
         known = afterFailure(known, command, call.isHeldBack ? undefined : error)
         failures++
+        if (joint && !call.isHeldBack) this.#steps.failed(call, joint)
         // An error that would be final may be about another step.
         if (joint?.replies.length && !isAlonceError(error, 'STORE_UNAVAILABLE')) await call.retryAfter(0, error)
         else await this.#pause(call, error, failures)

@@ -1,4 +1,4 @@
-import type { Command, OnceCheckpoint, Reply } from '../../records/command.ts'
+import { isLargeStep, type OnceCheckpoint, type Reply } from '../../records/command.ts'
 import type { AlonceRecord } from '../../records/record.ts'
 import type { Moment } from '../../records/time.ts'
 import { transition } from '../../records/transition.ts'
@@ -10,13 +10,18 @@ export interface Joint {
   readonly replies: readonly (readonly [RowsCall, Reply])[]
 }
 
+/** Of the call that is at work. */
+interface Turn {
+  readonly call: RowsCall
+  /** The steps that were there when it began: what it reads is news for them too. */
+  readonly earlier: readonly (readonly [RowsCall, OnceCheckpoint])[]
+  readonly over: PromiseWithResolvers<void>
+}
+
 /** The steps of one attempt that are on their way. */
 interface Group {
   readonly steps: Map<RowsCall, OnceCheckpoint>
-  /** Resolves when the call that is at work has ended. */
-  turn?: Promise<void> | undefined
-  /** Those that were there when it began: what it reads is news for them too. */
-  earlier?: readonly (readonly [RowsCall, OnceCheckpoint])[]
+  turn?: Turn | undefined
   answered: number
 }
 
@@ -26,75 +31,81 @@ interface Group {
  */
 export class Steps {
   readonly #groups = new Map<string, Group>()
+  readonly #groupOf = new WeakMap<RowsCall, Group>()
   readonly #replies = new WeakMap<RowsCall, Reply>()
+  readonly #suspects = new WeakSet<RowsCall>()
 
   /** @throws AlonceError what `work` throws; `STORE_UNAVAILABLE` when the call's time is over before its turn */
   async take(call: RowsCall, command: OnceCheckpoint, work: () => Promise<Reply>): Promise<Reply> {
-    if (!isSmall(command)) return work()
-    const name = nameOf(command)
+    const name = `${command.owner} ${command.key}`
     const group: Group = this.#groups.get(name) ?? { steps: new Map(), answered: 0 }
     this.#groups.set(name, group)
+    this.#groupOf.set(call, group)
     group.steps.set(call, command)
     try {
       while (group.turn !== undefined) {
         const { answered } = group
-        await call.standInLine(group.turn, () => group.answered > answered)
+        await call.standInLine(group.turn.over.promise, () => group.answered > answered)
         const reply = this.#replies.get(call)
         if (reply) return reply
       }
-      return await atWork(group, work)
+      group.turn = { call, earlier: [...group.steps], over: Promise.withResolvers() }
+      const reply = await work()
+      group.answered++
+      return reply
     } finally {
+      endTurn(group, call)
       group.steps.delete(call)
       if (group.steps.size === 0) this.#groups.delete(name)
     }
   }
 
-  /** `decided`: the record after `command`. It keeps its version, for this is still one write. */
-  join(decided: AlonceRecord, command: OnceCheckpoint, moment: Moment): Joint {
+  /** `decided`: the record after the command of `call`. It keeps its version, for this is still one write. */
+  join(call: RowsCall, decided: AlonceRecord, moment: Moment): Joint {
     const replies: [RowsCall, Reply][] = []
     let record = decided
-    for (const [call, step] of this.#groupOf(command)?.steps ?? []) {
+    for (const [other, step] of this.#ledBy(call)?.steps ?? []) {
+      if (other === call || this.#suspects.has(other)) continue
       const next = transition(record, step, moment)
-      if (step === command || (next.reply.outcome !== 'saved' && next.reply.outcome !== 'exists')) continue
-      call.doubt()
-      replies.push([call, next.reply])
+      if (next.reply.outcome !== 'saved' && next.reply.outcome !== 'exists') continue
+      other.doubt()
+      replies.push([other, next.reply])
       record = next.record ?? record
     }
-    return { record: { ...record, version: decided.version }, replies }
+    return { record: record === decided ? record : { ...record, version: decided.version }, replies }
   }
 
   written({ replies }: Joint): void {
     for (const [call, reply] of replies) this.#replies.set(call, reply)
   }
 
-  /** `record` was read for `command`, which has nothing to write. */
-  found(record: AlonceRecord | undefined, command: OnceCheckpoint, moment: Moment): void {
-    for (const [call, step] of this.#groupOf(command)?.earlier ?? []) {
-      const { reply } = transition(record, step, moment)
-      if (reply.outcome === 'exists') this.#replies.set(call, reply)
+  /** A large step may be why the write has failed. Nobody takes it along again, or waits for its tries. */
+  failed(call: RowsCall, { replies }: Joint): void {
+    const group = this.#ledBy(call)
+    if (!group) return
+    for (const each of [call, ...replies.map(([other]) => other)]) {
+      if (!isLargeStep(group.steps.get(each)?.value ?? '')) continue
+      this.#suspects.add(each)
+      endTurn(group, each)
     }
   }
 
-  #groupOf(command: OnceCheckpoint): Group | undefined {
-    return isSmall(command) ? this.#groups.get(nameOf(command)) : undefined
+  /** `record` was read for `call`, which has nothing to write. */
+  found(call: RowsCall, record: AlonceRecord | undefined, moment: Moment): void {
+    for (const [other, step] of this.#ledBy(call)?.turn?.earlier ?? []) {
+      const { reply } = transition(record, step, moment)
+      if (reply.outcome === 'exists') this.#replies.set(other, reply)
+    }
+  }
+
+  #ledBy(call: RowsCall): Group | undefined {
+    const group = this.#groupOf.get(call)
+    return group?.turn?.call === call ? group : undefined
   }
 }
 
-/** A larger step goes by itself: it may be slow or refused, and the small ones would wait for its tries. */
-const isSmall = ({ value }: OnceCheckpoint): boolean => value.length <= 8192
-
-const nameOf = ({ key, owner }: Command): string => `${owner} ${key}`
-
-async function atWork(group: Group, work: () => Promise<Reply>): Promise<Reply> {
-  const { promise, resolve } = Promise.withResolvers<void>()
-  group.turn = promise
-  group.earlier = [...group.steps]
-  try {
-    const reply = await work()
-    group.answered++
-    return reply
-  } finally {
-    group.turn = undefined
-    resolve()
-  }
+function endTurn(group: Group, call: RowsCall): void {
+  if (group.turn?.call !== call) return
+  group.turn.over.resolve()
+  group.turn = undefined
 }
