@@ -231,9 +231,10 @@ function connection(client: Ioredis | NodeRedis): Connection {
 }
 
 function failure(error: unknown): AlonceError {
-  const message = error instanceof Error ? error.message : String(error)
-  // ioredis puts the arguments of a refused command into its error: the password, or the record.
-  const cause = Object(error).command ? new Error(message) : error
+  const said = error instanceof Error ? error.message : String(error)
+  // Redis repeats the arguments of an unknown command, and ioredis those of any refused one: the password, or the record.
+  const message = said.replace(/, with args beginning with.*/s, '')
+  const cause = Object(error).command || message !== said ? new Error(message) : error
   if (/\b(NOAUTH|WRONGPASS|NOPERM|ACL failure|user executing the script)\b/.test(message))
     return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
   if (/DB index|SELECT is not allowed|unknown command|^MOVED /.test(message))

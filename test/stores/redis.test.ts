@@ -240,6 +240,14 @@ test.each(["ERR unknown command 'eval'", 'MOVED 3999 127.0.0.1:6381'])('%s is no
   await expect(redisRows({ client }).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
 })
 
+test('the arguments that Redis repeats of an unknown command are left out: they may be the password', async () => {
+  const message = "ERR unknown command 'HELLO', with args beginning with: '3' 'AUTH' 'default' 'hunter2'"
+  const client = { sendCommand: () => Promise.reject(new Error(message)) }
+  const shown = await redisRows({ client }).load('k').catch(inspect)
+  expect(shown).toContain('HELLO')
+  expect(shown).not.toContain('hunter2')
+})
+
 test('a wrong option is told at construction', () => {
   const client = { sendCommand: async () => undefined }
   expect(() => redisStore({ client: {} as never })).toThrow('client')
