@@ -218,6 +218,38 @@ describe('members that fail', () => {
     },
   )
 
+  test.each([
+    [2500, 'ran'],
+    [60_000, { code: 'STORE_UNAVAILABLE', maybeApplied: true }],
+  ])(
+    'I8 beside a member that is denied, another stands still for %i ms: the begin is not said to be refused',
+    async (ms, end) => {
+      vi.spyOn(process, 'emitWarning').mockReturnValue()
+      const world = new World()
+      const runtime = world.client()
+      const [a, b] = ['a', 'b'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows]
+      let stall: Promise<void> | undefined
+      const stalling: Rows = {
+        name: 'b',
+        load: (key) => Promise.resolve(stall).then(() => b.load(key)),
+        swap(key, version, next) {
+          if (next.body.includes('owner')) stall ??= sleep(runtime.timer, ms)
+          return Promise.resolve(stall).then(() => b.swap(key, version, next))
+        },
+      }
+      const store = quorumStore([a, stalling, failing('c', new AlonceError('STORE_DENIED', 'NOAUTH'))], { runtime })
+      const options = {
+        store,
+        operation: 'pay',
+        key: 1,
+        onStoreUnavailable: 'run-unprotected',
+        onEvent: () => undefined,
+      } as const
+      const paid = withIdempotency(options, () => 'ran')
+      expect(await world.run(paid.catch(({ code, maybeApplied }) => ({ code, maybeApplied })))).toEqual(end)
+    },
+  )
+
   test('a table that another store writes to is refused, not misread', async () => {
     vi.spyOn(process, 'emitWarning').mockReturnValue()
     const members = three()

@@ -173,6 +173,12 @@ export class RowsCall {
     this.#firstSentAtMs ??= this.#sentAtMs
   }
 
+  /** After a write that may have been applied, a denial is not the last word: the caller has to hear of the write. Nor is it an outage. */
+  inDoubtAfter(error: unknown): AlonceError | undefined {
+    if (!this.#call.resent || !isAlonceError(error) || !/^STORE_(DENIED|NOT_FOUND|SCHEMA)$/.test(error.code)) return undefined
+    return new AlonceError('STORE_UNAVAILABLE', error.message, { key: this.#key, cause: error, maybeApplied: true })
+  }
+
   /** As `retryAfter`, where the database answers and others are at work on the row: whatever follows is no outage. */
   giveWay(key: string, ms: number): Promise<void> {
     this.#contendedKey = key

@@ -220,8 +220,9 @@ class RowStore implements Store {
 
   /** @throws the error, if another try can't help or there is no time for one */
   async #pause(call: RowsCall, error: unknown, failures: number): Promise<void> {
-    if (!isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
-    await call.retryAfter(backOffMs(this.runtime.random, failures - 1, FAILURE_MS), error, failures >= MAX_TRIES)
+    const cause = call.inDoubtAfter(error) ?? error
+    if (!isAlonceError(cause, 'STORE_UNAVAILABLE')) throw error
+    await call.retryAfter(backOffMs(this.runtime.random, failures - 1, FAILURE_MS), cause, failures >= MAX_TRIES)
   }
 
   /** One at a time, and with a rest after a failure: the server goes on with one that its client has given up. */
