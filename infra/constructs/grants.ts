@@ -65,6 +65,11 @@ function grant(table: GrantedTable, grantee: IGrantable, { actions, conditions }
     ...(conditions && { conditions }),
   })
   if (!table.encryptionKey) return onTable
+  if ('aliasName' in table.encryptionKey)
+    throw configInvalid(
+      'encryptionKey',
+      'is an alias, on which IAM grants no use of its key. Take Key.fromKeyArn or Key.fromLookup.',
+    )
   // For reads and writes alike, DynamoDB decrypts the table's data key in the caller's name. For everything else it uses the
   // grant that it received when the table was made.
   const onKey = Grant.addToPrincipal({

@@ -2,7 +2,7 @@ import { Template as Assertions, Match } from 'aws-cdk-lib/assertions'
 import type { IMetric } from 'aws-cdk-lib/aws-cloudwatch'
 import { SnsAction } from 'aws-cdk-lib/aws-cloudwatch-actions'
 import { Role, ServicePrincipal } from 'aws-cdk-lib/aws-iam'
-import { Key } from 'aws-cdk-lib/aws-kms'
+import { Alias, Key } from 'aws-cdk-lib/aws-kms'
 import { Topic } from 'aws-cdk-lib/aws-sns'
 import { RemovalPolicy, type Stack } from 'aws-cdk-lib/core'
 import { afterAll, describe, expect, test, vi } from 'vitest'
@@ -121,6 +121,12 @@ describe('AlonceTable', () => {
         },
       },
     ])
+  })
+
+  test('grants nothing on the alias of a key: IAM would deny every call', () => {
+    const { stack } = stackIn()
+    const table = new AlonceTable(stack, 'Alonce', { encryptionKey: Alias.fromAliasName(stack, 'Key', 'alias/shop') })
+    expect(() => table.grantUse(roleIn(stack))).toThrow(expect.objectContaining({ option: 'encryptionKey' }))
   })
 
   test('can be imported by name or ARN, with its key', () => {
