@@ -58,6 +58,7 @@ export class AlonceStack extends Stack {
     const { payments, orders, settlement } = this
     new FunctionAlarms(this, 'FunctionAlarms', {
       functions: { payments: payments.function, orders: orders.function, settlement: settlement.function },
+      api: payments.api,
       deadLetters: { orders: orders.deadLetters, settlement: settlement.deadLetters },
       actions,
     })

@@ -1,3 +1,4 @@
+import type { IHttpApi } from 'aws-cdk-lib/aws-apigatewayv2'
 import {
   Alarm,
   type AlarmProps,
@@ -13,6 +14,8 @@ import { Construct } from 'constructs'
 
 export interface FunctionAlarmsProps {
   readonly functions: { readonly [name: string]: IFunction }
+  /** Its function answers 503 while the provider or the table fails, which Lambda does not count as an error. */
+  readonly api: IHttpApi
   readonly deadLetters: { readonly [name: string]: IQueue }
   readonly actions: readonly IAlarmAction[]
 }
@@ -20,18 +23,23 @@ export interface FunctionAlarmsProps {
 /** In percent, and how many periods of five minutes in a row. A retry makes good for a single error, so it wakes nobody. */
 const ERROR_SHARE = { threshold: 5, evaluationPeriods: 3 } as const
 
-/** Alarms for invocations that keep failing, and for messages in dead-letter queues. */
+/** Alarms for invocations and requests that keep failing, and for messages in dead-letter queues. */
 export class FunctionAlarms extends Construct {
-  constructor(scope: Construct, id: string, { functions, deadLetters, actions }: FunctionAlarmsProps) {
+  constructor(scope: Construct, id: string, { functions, api, deadLetters, actions }: FunctionAlarmsProps) {
     super(scope, id)
     const alarms = [
       ...Object.entries(functions).map(([name, fn]) =>
         this.#alarm(`Errors-${name}`, {
-          metric: errorShare(fn),
+          metric: errorShare(fn.metricErrors(), fn.metricInvocations()),
           ...ERROR_SHARE,
           alarmDescription: `${name}: more than ${ERROR_SHARE.threshold} % of its invocations have failed for 15 minutes. Check its log.`,
         }),
       ),
+      this.#alarm('ServerErrors', {
+        metric: errorShare(api.metricServerError(), api.metricCount({ statistic: 'Sum' })),
+        ...ERROR_SHARE,
+        alarmDescription: `The API has answered more than ${ERROR_SHARE.threshold} % of its requests with 5xx for 15 minutes. Check the log of payments.`,
+      }),
       ...Object.entries(deadLetters).map(([name, queue]) =>
         this.#alarm(`DeadLetters-${name}`, {
           metric: queue.metricApproximateNumberOfMessagesVisible(),
@@ -54,9 +62,9 @@ export class FunctionAlarms extends Construct {
 }
 
 /** Without invocations there is no data. */
-const errorShare = (fn: IFunction): IMetric =>
+const errorShare = (errors: IMetric, invocations: IMetric): IMetric =>
   new MathExpression({
     expression: '100 * errors / invocations',
-    usingMetrics: { errors: fn.metricErrors(), invocations: fn.metricInvocations() },
+    usingMetrics: { errors, invocations },
     label: '% of invocations failed',
   })

@@ -19,6 +19,7 @@ const THROTTLE = { rateLimit: 100, burstLimit: 200 }
 /** `functions/payments` behind an HTTP API. Clients must sign their requests (IAM). */
 export class Payments extends Construct {
   readonly function: ProtectedFunction
+  readonly api: HttpApi
   readonly url: string
 
   constructor(scope: Construct, id: string, { table, providerUrl }: PaymentsProps) {
@@ -50,6 +51,7 @@ export class Payments extends Construct {
       detailedMetricsEnabled: true,
       accessLogSettings: { destination: new LogGroupLogDestination(accessLog), format: AccessLogFormat.custom(LOGGED) },
     })
+    this.api = api
     this.url = stage.url
   }
 }

@@ -172,6 +172,11 @@ describe('the stack', () => {
       expect(alarmOf(alarm), alarm).toMatchObject({ Threshold: 1, EvaluationPeriods: 1 })
   })
 
+  test('O1 payments that are answered with 503, and so are no errors of their function, wake somebody too', () => {
+    expect(wakes('ServerErrors', Array(3).fill([20, 20]))).toBe(true)
+    expect(JSON.stringify(alarmOf('ServerErrors')['Metrics'])).toMatch(/"MetricName":"5xx".*"MetricName":"Count"/)
+  })
+
   test('O4 the queue’s consumer has a bound on its concurrency', () => {
     assertions.hasResourceProperties('AWS::Lambda::EventSourceMapping', { ScalingConfig: { MaximumConcurrency: 20 } })
   })
