@@ -58,10 +58,15 @@ test('the example in Python charges once though its result is refused, by the se
   const { address } = await embedded()
   const withNan = exampleIn('python').replace('f"{cents} cents"', 'float("nan")')
   expect(await outputOf(withNan, 'python3')).toBe("charged\n{'receipt': nan}\nNone\n")
-  for (const refusal of ['<html>', '{"message":"Too large"}']) {
+  // Caddy says 502.
+  for (const [status, refusal] of [
+    [413, '<html>'],
+    [413, '{"message":"Too large"}'],
+    [502, ''],
+  ] as const) {
     const front = await balancer((asked, response) => {
       if (Number(asked.headers['content-length']) < 1000) return passOn(asked, response, address)
-      asked.resume().on('end', () => response.writeHead(413).end(refusal))
+      asked.resume().on('end', () => response.writeHead(status).end(refusal))
     })
     const large = exampleIn('python').replace('f"{cents} cents"', '"x" * 1000').replaceAll('order-17', `order-${refusal.length}`)
     expect(await outputOf(hurried(large), 'python3', front)).toMatch(/^charged\n.*\nNone\n$/)
