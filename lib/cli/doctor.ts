@@ -92,7 +92,10 @@ export async function findPowertoolsRecord(session: Session, payload: string, op
       `Powertools' table "${tableName}" has no record "${id}" that still counts. If this request was handled lately, --key-prefix or the payload is wrong: do not change over, or it runs again.`,
     )
   }
-  session.print({ id, status: found.status }, `Found: ${id} is ${found.status}. The reader works with these settings.\n`)
+  session.print(
+    { id, status: found.status },
+    `Found: ${id} is ${found.status}. The reader works with these settings, if its "payload" selects this value.\n`,
+  )
   return STATUS.done
 }
 

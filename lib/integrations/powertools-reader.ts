@@ -38,10 +38,15 @@ const KILL_GRACE_MS = 1000
 const OVER =
   'alonce: the date "until" of powertoolsReader has passed. Powertools’ table is not asked any more, and what is completed there would run again. Correct the date, or remove the predecessor.'
 
+/** No error either: the old expression may have selected nothing of such a call too. */
+const NOTHING_SELECTED =
+  'alonce: the "payload" of powertoolsReader has selected nothing of a call that has a key. Powertools’ table was not asked, and what is completed there would run again. It gets the arguments that "key" gets: has a parser changed them?'
+
 class PowertoolsReader implements LegacyRecords {
   readonly #settings: ReaderSettings
   readonly #clock: TableClock
   readonly #requests: RetryingSender
+  #hasWarned = false
 
   constructor(settings: ReaderSettings) {
     this.#settings = settings
@@ -59,7 +64,11 @@ class PowertoolsReader implements LegacyRecords {
     const { requests, payload, validation, keyPrefix, hashFunction } = this.#settings
     if (this.#isOver()) return undefined
     const selected = payload(args)
-    if (isMissing(selected)) return undefined
+    if (isMissing(selected)) {
+      if (!this.#hasWarned) emitWarning(NOTHING_SELECTED)
+      this.#hasWarned = true
+      return undefined
+    }
     const expected = validation && spellings(validation(args) ?? null, hashFunction)
     const call = new Call(requests.runtime, requests.totalTimeoutMs, options)
     for (const spelling of spellings(selected, hashFunction)) {

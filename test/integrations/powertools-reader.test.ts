@@ -303,6 +303,14 @@ describe('the reader’s options', () => {
     await expect(reader.find([], {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })
   })
 
+  test('a "payload" that selects nothing is told once: behind a parser, the old expression finds no old record', async () => {
+    const warned = vi.spyOn(process, 'emitWarning').mockClear().mockReturnValue(undefined)
+    const reader = powertoolsReader({ ...usable, payload: jmespath('detail.id') })
+    for (const id of ['p1', 'p2']) expect(await reader.find([{ id }], {})).toBeUndefined()
+    expect(warned.mock.calls).toEqual([[expect.stringContaining('has selected nothing')]])
+    warned.mockRestore()
+  })
+
   test('an "until" that has passed is told at once: what the old table has may run again', () => {
     const warned = vi.spyOn(process, 'emitWarning').mockReturnValue(undefined)
     powertoolsReader({ ...usable, until: new Date(Date.now() + 60_000) })
