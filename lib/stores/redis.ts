@@ -240,5 +240,6 @@ function failure(error: unknown): AlonceError {
   if (/DB index|SELECT is not allowed|unknown command|^MOVED /.test(message))
     return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.
-  return unanswered('redis', cause, !/^[A-Z]+ /.test(message))
+  // But ERR is also how a proxy tells that it has given up on the answer.
+  return unanswered('redis', cause, !/^(?!ERR )[A-Z]+ /.test(message))
 }

@@ -240,6 +240,12 @@ test.each(["ERR unknown command 'eval'", 'MOVED 3999 127.0.0.1:6381'])('%s is no
   await expect(redisRows({ client }).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
 })
 
+test('I8 a write whose answer twemproxy has given up on may have been applied', async () => {
+  const client = { sendCommand: () => Promise.reject(new Error('ERR Connection timed out')) }
+  const written = redisRows({ client }).swap('k', undefined, { ...row(1), untilMs: EVER })
+  await expect(written).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
+})
+
 test('the arguments that Redis repeats of an unknown command are left out: they may be the password', async () => {
   const message = "ERR unknown command 'HELLO', with args beginning with: '3' 'AUTH' 'default' 'hunter2'"
   const client = { sendCommand: () => Promise.reject(new Error(message)) }
