@@ -237,8 +237,10 @@ function failure(error: unknown): AlonceError {
   const cause = Object(error).command || message !== said ? new Error(message) : error
   if (/\b(NOAUTH|WRONGPASS|NOPERM|ACL failure|user executing the script)\b/.test(message))
     return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
-  if (/DB index|SELECT is not allowed|unknown command|^MOVED /.test(message))
+  if (/DB index|SELECT is not allowed|unknown command/.test(message))
     return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
+  // It may pass: after a failover, the next connection leads to the new primary.
+  if (message.startsWith('MOVED ')) return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause, retryAfterMs: 1000 })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.
   // But ERR is also how a proxy tells that it has given up on the answer.
   return unanswered('redis', cause, !/^(?!ERR )[A-Z]+ /.test(message))

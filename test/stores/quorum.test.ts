@@ -8,6 +8,7 @@ import { Redis } from 'ioredis'
 import pg from 'pg'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { AlonceError, acquireLock, makeIdempotent, releaseAll, withIdempotency, withLock } from '../../lib/index.ts'
+import { lockKey } from '../../lib/records/key.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
 import { quorumRows, quorumStore } from '../../lib/stores/quorum/store.ts'
@@ -249,6 +250,22 @@ describe('members that fail', () => {
       expect(await world.run(paid.catch(({ code, maybeApplied }) => ({ code, maybeApplied })))).toEqual(end)
     },
   )
+
+  test('L8 beside a member that is denied, another restarts: a release is sent again', async () => {
+    vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const world = new World()
+    const [a, b] = ['a', 'b'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows]
+    let backAtMs = 0
+    const now = (): Rows => (world.now < backAtMs ? down('b') : b)
+    const restarting: Rows = { name: 'b', load: (key) => now().load(key), swap: (...swap) => now().swap(...swap) }
+    const members = [a, restarting, failing('c', new AlonceError('STORE_DENIED', 'NOAUTH'))]
+    const store = () => quorumStore(members, { runtime: world.client() })
+    const lock = { key: lockKey('job'), owner: 'A' }
+    await world.run(store().execute({ ...lock, type: 'lock.acquire', leaseMs: 60_000 }))
+    backAtMs = world.now + 300
+    // Another store begins with a read, whose failure leaves nothing in doubt.
+    expect(await world.run(store().execute({ ...lock, type: 'lock.release' }))).toMatchObject({ outcome: 'released' })
+  })
 
   test('a table that another store writes to is refused, not misread', async () => {
     vi.spyOn(process, 'emitWarning').mockReturnValue()

@@ -94,7 +94,9 @@ test.skipIf(missing)('openStore knows one server: what belongs to another primar
   for (const key of ORDERS) await pay(cluster, key, charged)
   await using store = await openStore(`${first.server.url}?prefix=alone:`, PATIENT)
   const refusals: unknown[] = []
-  for (const key of ORDERS) await pay(store, key, charged).catch((error) => refusals.push(error.code))
+  // It leaves the server each time, and a write that this cuts off is in doubt.
+  for (const key of ORDERS)
+    await pay(store, key, charged).catch((error) => refusals.push((error.maybeApplied ? error.cause : error).code))
   expect(refusals).toEqual((await second.admin.keys('alone:*')).map(() => 'STORE_NOT_FOUND'))
   expect(charged).toEqual(ORDERS)
 })

@@ -4,7 +4,7 @@ import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { createClient, createClientPool, createCluster, createSentinel } from 'redis'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { withIdempotency } from '../../lib/index.ts'
+import { withIdempotency, withLock } from '../../lib/index.ts'
 import { type RedisOptions, redisRows, redisStore } from '../../lib/stores/redis.ts'
 import type { Row, Rows } from '../../lib/stores/rows/rows.ts'
 import { type Server, startRedis } from '../../scripts/servers.ts'
@@ -239,6 +239,20 @@ test.each(["ERR unknown command 'eval'", 'MOVED 3999 127.0.0.1:6381'])('%s is no
   const client = { sendCommand: () => Promise.reject(new Error(message)) }
   await expect(redisRows({ client }).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
 })
+
+test.skipIf(missing)(
+  'L8 a release that meets MOVED is sent again: after a failover, the next connection leads to the primary',
+  async () => {
+    let moves = 0
+    const sendCommand = ([name = '', ...args]: readonly string[]) =>
+      moves-- > 0 ? Promise.reject(new Error('MOVED 3999 127.0.0.1:6381')) : admin.call(name, ...args)
+    const options = { store: redisStore({ client: { sendCommand } }), key: 'moved', onHeld: 'skip' } as const
+    await withLock(options, () => {
+      moves = 1
+    })
+    expect(await withLock(options, () => 'ran')).toBe('ran')
+  },
+)
 
 test('I8 a write whose answer twemproxy has given up on may have been applied', async () => {
   const client = { sendCommand: () => Promise.reject(new Error('ERR Connection timed out')) }

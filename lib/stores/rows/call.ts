@@ -22,6 +22,8 @@ export interface Connection {
 /** How long a call stands in the line of a store that is overloaded, in milliseconds. That line would grow for ever. */
 const MAX_CROWDED_MS = 9000
 
+const DENIALS = /^STORE_(DENIED|NOT_FOUND|SCHEMA)$/
+
 type Timed = Pick<Seen, 'now'>
 
 /** For people who read no causes. Only the code: the message of a client may name hosts and users. */
@@ -173,10 +175,17 @@ export class RowsCall {
     this.#firstSentAtMs ??= this.#sentAtMs
   }
 
-  /** After a write that may have been applied, a denial is not the last word: the caller has to hear of the write. Nor is it an outage. */
-  inDoubtAfter(error: unknown): AlonceError | undefined {
-    if (!this.#call.resent || !isAlonceError(error) || !/^STORE_(DENIED|NOT_FOUND|SCHEMA)$/.test(error.code)) return undefined
-    return new AlonceError('STORE_UNAVAILABLE', error.message, { key: this.#key, cause: error, maybeApplied: true })
+  /**
+   * As `retryAfter`, for a denial that says it may pass, or follows a write that may have been applied: the caller has to hear of that
+   * above all. Whatever follows is no outage.
+   */
+  async retryDenied(ms: number, error: unknown, isLast: boolean): Promise<void> {
+    if (!isAlonceError(error) || !DENIALS.test(error.code) || !(this.#call.resent || error.retryAfterMs)) throw error
+    this.#contendedKey ??= this.#key
+    await this.retryAfter(ms, error, isLast).catch(() => {
+      if (!this.#call.resent) throw error
+      throw new AlonceError('STORE_UNAVAILABLE', error.message, { key: this.#key, cause: error, maybeApplied: true })
+    })
   }
 
   /** As `retryAfter`, where the database answers and others are at work on the row: whatever follows is no outage. */

@@ -220,9 +220,8 @@ class RowStore implements Store {
 
   /** @throws the error, if another try can't help or there is no time for one */
   async #pause(call: RowsCall, error: unknown, failures: number): Promise<void> {
-    const cause = call.inDoubtAfter(error) ?? error
-    if (!isAlonceError(cause, 'STORE_UNAVAILABLE')) throw error
-    await call.retryAfter(backOffMs(this.runtime.random, failures - 1, FAILURE_MS), cause, failures >= MAX_TRIES)
+    const [ms, isLast] = [backOffMs(this.runtime.random, failures - 1, FAILURE_MS), failures >= MAX_TRIES]
+    await (isAlonceError(error, 'STORE_UNAVAILABLE') ? call.retryAfter(ms, error, isLast) : call.retryDenied(ms, error, isLast))
   }
 
   /** One at a time, and with a rest after a failure: the server goes on with one that its client has given up. */
