@@ -63,7 +63,7 @@ export async function withStoreErrors<T>(tableName: string, request: Promise<T>)
     if (isAlonceError(error) && (error.cause === undefined || !error.code.startsWith('STORE_'))) throw error
     const cause = isAlonceError(error) ? error.cause : error
     const verdict = judge(cause, tableName)
-    if (verdict.kind === 'fatal' || verdict.kind === 'skewed') throw forOperators(verdict.error, cause, tableName)
+    if (verdict.kind === 'fatal' || verdict.kind === 'stale') throw forOperators(verdict.error, cause, tableName)
     throw new AlonceError(
       'STORE_UNAVAILABLE',
       `${whyUnanswered(cause, 'DynamoDB')} Check the network, --region and --endpoint.`,

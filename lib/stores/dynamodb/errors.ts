@@ -11,8 +11,8 @@ export type Verdict =
     }
   /** Worth another try. `sent` is false when the request can't have been applied. */
   | { readonly kind: 'again'; readonly sent: boolean }
-  /** The signature was too old or too young. The SDK has learned the server's time from the reply: one more try. */
-  | { readonly kind: 'skewed'; readonly error: AlonceError }
+  /** It was signed with a wrong time or an old key. The client may know better by now: one more try. */
+  | { readonly kind: 'stale'; readonly error: AlonceError }
   | { readonly kind: 'fatal'; readonly error: AlonceError }
 
 /** An item of the caller's, by its place after our own, and DynamoDB's reason. */
@@ -32,19 +32,19 @@ const BUSY: ReadonlySet<string> = new Set([
 ])
 /** No connection, so no request. */
 const NEVER_SENT: ReadonlySet<string> = new Set(['ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN', 'ENETUNREACH', 'EHOSTUNREACH'])
-const SKEWED: ReadonlySet<string> = new Set([
+const STALE: ReadonlySet<string> = new Set([
   'InvalidSignatureException',
   'SignatureDoesNotMatch',
   'RequestExpired',
   'RequestInTheFuture',
   'RequestTimeTooSkewed',
+  'UnrecognizedClientException',
+  'ExpiredTokenException',
+  'ExpiredToken',
 ])
 const DENIED: ReadonlySet<string> = new Set([
   'AccessDeniedException',
   'AccessDenied',
-  'UnrecognizedClientException',
-  'ExpiredTokenException',
-  'ExpiredToken',
   'IncompleteSignatureException',
   'InvalidClientTokenId',
   'MissingAuthenticationTokenException',
@@ -72,7 +72,7 @@ export function judge(error: unknown, tableName: string): Verdict {
   if (thrown.name === 'TransactionInProgressException') return { kind: 'again', sent: true }
   if (BUSY.has(thrown.name)) return { kind: 'again', sent: false }
   if (NEVER_SENT.has(thrown.code ?? '')) return { kind: 'again', sent: false }
-  if (SKEWED.has(thrown.name)) return { kind: 'skewed', error: denied(thrown, tableName, error) }
+  if (STALE.has(thrown.name)) return { kind: 'stale', error: denied(thrown, tableName, error) }
   const fatal = explain(thrown, tableName, error)
   return fatal ? { kind: 'fatal', error: fatal } : { kind: 'again', sent: true }
 }

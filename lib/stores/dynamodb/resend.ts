@@ -57,7 +57,7 @@ export class RetryingSender {
     const { maxAttempts, tableName } = this.#settings
     this.#client ??= clientOf(this.#settings)
     let cause: unknown
-    let skewed = false
+    let wasStale = false
     for (let sending = 1; sending <= maxAttempts && call.remainingMs > 0; sending++) {
       const client = this.#client
       const { connections } = client
@@ -79,12 +79,11 @@ export class RetryingSender {
         const verdict = judge(error, tableName)
         if (request.writes && mayBeApplied(verdict, log)) call.resent = true
         if (verdict.kind === 'refused') return connections.count({ refused: true, item: verdict.item, by: verdict.by })
-        if (verdict.kind === 'fatal' || (verdict.kind === 'skewed' && skewed)) {
-          throw fatal(verdict.error, call)
-        }
-        skewed ||= verdict.kind === 'skewed'
+        if (verdict.kind === 'fatal' || (verdict.kind === 'stale' && wasStale)) throw fatal(verdict.error, call)
+        wasStale ||= verdict.kind === 'stale'
         if (!isConflict(cause)) cause = error
         if (sending < maxAttempts && (await this.#pause(sending, call))) continue
+        if (verdict.kind === 'stale') throw fatal(verdict.error, call)
         break
       }
       const isSuccess = Object(output).$metadata?.httpStatusCode === 200

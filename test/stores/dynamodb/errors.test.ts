@@ -72,7 +72,8 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     const failed = world.run(store.execute(acquire))
     await expect(failed).rejects.toMatchObject({ code: 'STORE_DENIED', cause: { name } })
     await expect(failed).rejects.toThrow(/Grant GetItem, PutItem, UpdateItem and Query/)
-    expect(wire.sent).toHaveLength(1)
+    // The client may have a new key by then.
+    expect(wire.sent).toHaveLength(/^(Expired|Unrecognized)/.test(name) ? 2 : 1)
   })
 
   test('L1 a client that turns errors into values grants no lock', async () => {
@@ -154,7 +155,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     issue('key2')
     nowMs += 1500
-    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    // Within the call that has met the old key: nobody sends a release again.
     expect(await store.read(key)).toBeUndefined()
   })
 
@@ -164,7 +165,6 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret', expiration })
     const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
     const store = dynamodbStore({ tableName: 'alonce', clientConfig })
-    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
     expect(await store.read(key)).toBeUndefined()
     expect(issued).toBe(2)
   })
@@ -413,7 +413,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
   test.each([
     ['a proxy', { status: 429, body: { message: 'rate limit' } }, 6],
     ['DynamoDB, with a word that nobody knows', { status: 400, body: coral('SomethingNewException', 'new') }, 2],
-    ['DynamoDB, because the credentials have expired', { status: 400, body: coral('ExpiredTokenException', 'old') }, 2],
+    ['DynamoDB, because the credentials have expired', { status: 400, body: coral('ExpiredTokenException', 'old') }, 3],
   ])('V6 the answer to a write is lost, and then it is refused by %s: maybe applied', async (_by, refusal, requests) => {
     const { world, server, wire, store } = await stage()
     wire.inject('drop-answer', 'lock.acquire')
@@ -428,7 +428,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
   test.each(TAKERS)('L6 I8 %s whose answer was lost, and then refused, is given back', async (_, name, type, take) => {
     const { world, server, wire, store } = await stage()
     wire.inject('drop-answer', type)
-    const refusal = { status: 400, body: coral('ExpiredTokenException', 'old') }
+    const refusal = { status: 400, body: coral('AccessDeniedException', 'revoked') }
     let writes = 0
     server.answer = (target) => (target !== 'GetItem' && ++writes === 2 ? refusal : undefined)
     await expect(world.run(take(store))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
