@@ -45,7 +45,15 @@ export class Forwarder {
     this.#address = address
     this.#link = undefined
     if (address === undefined) return
-    this.#link = new SocketLink(this.#transport.endpointAt(address), ({ clusterId }) =>
+    const { endpointAt } = this.#transport
+    const endpoint = {
+      ...endpointAt(address),
+      // Anew for each connection: the authority may be exchanged under one leader.
+      get tls() {
+        return endpointAt(address).tls
+      },
+    }
+    this.#link = new SocketLink(endpoint, ({ clusterId }) =>
       clusterId === group.clusterId ? undefined : new Error('Another cluster'),
     )
   }
