@@ -163,8 +163,10 @@ async function intervene(session: Session, intervention: Intervention, { key, op
     return STATUS.failed
   }
   const decision = { key, owner: backend.store.runtime.random.id(), fence: fence as Fence, reason, by }
-  // An attempt that completes while the question is open keeps its fence.
-  const isAsShown = options.yes || isCompleted(await backend.read(key)) === isCompleted(record)
+  // An attempt that completes or renews while the question is open keeps its fence.
+  const current = options.yes ? record : await backend.read(key)
+  const isAllowed = options.yes || !current || intervention.obstacle(viewOf(key, current, backend.now())) === undefined
+  const isAsShown = isAllowed && isCompleted(current) === isCompleted(record)
   const outcome = isAsShown
     ? await backend.explained(send(session, backend, intervention.commandOf(decision, record)))
     : 'unchanged'

@@ -59,13 +59,16 @@ describe.skipIf(dynamodbMissing)('at a terminal', () => {
     expect(await cli.store.read(lockKey('job'))).toMatchObject({ intervention: { by: 'ann@desk', reason: 'hung' } })
   })
 
-  test('a confirmation does not forget an operation that was completed after the question', async () => {
+  test.each([
+    ['completed', completedFor, 'completed'],
+    ['renewed', runningFor, 'in-progress'],
+  ])('a confirmation does not forget an operation that was %s after the question', async (_, changedFor, status) => {
     const cli = await newCli()
     const key = onceKey('refund', { key: 'r-1' })
     await cli.write(key, runningFor(-HOUR, { hold: true }))
-    const { type } = terminal(cli, () => cli.write(key, completedFor(HOUR)).then(() => 'y'))
+    const { type } = terminal(cli, () => cli.write(key, changedFor(HOUR)).then(() => 'y'))
     expect(await type('forget', 'refund', 'r-1', '--reason', 'never arrived')).toBe(4)
-    expect(await cli.store.read(key)).toMatchObject({ status: 'completed' })
+    expect(await cli.store.read(key)).toMatchObject({ status })
   })
 
   test('a confirmation does not break the lock of a holder that came after the question', async () => {
