@@ -112,7 +112,8 @@ class PowertoolsReader implements LegacyRecords {
     if (expected && !expected.has(item[names.validation]?.S ?? '')) return { status: 'mismatch' }
     const status = item[names.status]?.S
     if (status === 'INPROGRESS') return inProgress(expiresAtMs, numberOf(item[names.inProgressExpiry]), nowMs)
-    if (status !== 'COMPLETED') throw unreadable('its status is none that Powertools writes')
+    if (status !== 'COMPLETED')
+      throw unreadable('its status is none that Powertools writes, or stands under another "statusAttr"')
     return { status: 'completed', value: resultOf(item, names.data) }
   }
 }
@@ -143,7 +144,7 @@ function resultOf(item: Item, name: string): unknown {
 const unreadable = (why: string, cause?: unknown): AlonceError =>
   new AlonceError(
     'RECORD_UNREADABLE',
-    `Powertools has a record of this operation, but ${why}. It will not run again: repair or delete that record.`,
+    `Powertools has a record of this operation, but ${why}. It will not run again. If the reader’s options are right, repair or delete that record.`,
     { cause },
   )
 
