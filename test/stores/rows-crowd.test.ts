@@ -327,19 +327,42 @@ test('I11 a small step does not wait for the tries of a large one that the datab
   expect(world.now - sinceMs).toBeLessThan(300)
 })
 
-test('I11 a large step is taken along by one write that fails, and by no more', async () => {
+test('I11 a large step is taken along by no small one', async () => {
   const world = new World()
   const runtime = world.client()
   const rows = distant(new MemoryRows(() => world.now), runtime, 20)
-  const full = new AlonceError('STORE_UNAVAILABLE', 'The disk is full.', { maybeApplied: false })
-  const refused: string[] = []
+  const added: string[] = []
   const swap: Rows['swap'] = (key, version, next) => {
-    if (!next.body.includes('charge')) return rows.swap(key, version, next)
-    return refused.length < 3 && refused.push(next.body) ? Promise.reject(full) : rows.swap(key, version, next)
+    added.push(`${next.body.includes('charge')} ${next.body.includes('invoice')}`)
+    return next.body.includes('invoice') ? Promise.reject(new Error('The row is too long.')) : rows.swap(key, version, next)
   }
-  const steps = ['B first 1', 'B charge 1', 'B mail 1', `B invoice ${'x'.repeat(20_000)}`]
-  await sentTogether(world, rowStore({ ...rows, swap }, { runtime }), steps)
-  expect(refused.map((body) => body.match(/mail|invoice/g)?.sort())).toEqual([['invoice', 'mail'], undefined, ['mail']])
+  await sentTogether(world, rowStore({ ...rows, swap }, { runtime }), [
+    'B first 1',
+    'B charge 1',
+    `B invoice ${'x'.repeat(20_000)}`,
+  ])
+  expect(added).not.toContain('true true')
+})
+
+test('I11 a large step that the database refuses holds up the other large ones for one try only', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const rows = distant(new MemoryRows(() => world.now), runtime, 2)
+  const full = new AlonceError('STORE_UNAVAILABLE', 'The disk is full.', { maybeApplied: false })
+  const carried: string[] = []
+  const swap: Rows['swap'] = (key, version, next) => {
+    if (next.body.length < 100_000) return rows.swap(key, version, next)
+    if (next.body.includes('label')) carried.push('label')
+    return Promise.reject(full)
+  }
+  const store = rowStore({ ...rows, swap }, { runtime })
+  await sentTogether(world, store, [])
+  const step = { type: 'once.checkpoint', key: ORDER, owner: 'B' } as const
+  store.execute({ ...step, name: 'invoice', value: 'x'.repeat(150_000) }).catch(String)
+  const sinceMs = world.now
+  expect(await world.run(store.execute({ ...step, name: 'label', value: 'x'.repeat(9000) }))).toEqual({ outcome: 'saved' })
+  expect(world.now - sinceMs).toBeLessThan(300)
+  expect(carried).toEqual([])
 })
 
 test('I11 steps that are sent again, and are there already, share a read', async () => {

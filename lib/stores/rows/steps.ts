@@ -18,8 +18,9 @@ interface Turn {
   readonly over: PromiseWithResolvers<void>
 }
 
-/** The steps of one attempt that are on their way. */
+/** The small steps of one attempt that are on their way, or the large ones: these may be slow, or refused. */
 interface Group {
+  readonly isLarge: boolean
   readonly steps: Map<RowsCall, OnceCheckpoint>
   turn?: Turn | undefined
   answered: number
@@ -37,8 +38,9 @@ export class Steps {
 
   /** @throws AlonceError what `work` throws; `STORE_UNAVAILABLE` when the call's time is over before its turn */
   async take(call: RowsCall, command: OnceCheckpoint, work: () => Promise<Reply>): Promise<Reply> {
-    const name = `${command.owner} ${command.key}`
-    const group: Group = this.#groups.get(name) ?? { steps: new Map(), answered: 0 }
+    const isLarge = isLargeStep(command.value)
+    const name = `${isLarge} ${command.owner} ${command.key}`
+    const group: Group = this.#groups.get(name) ?? { isLarge, steps: new Map(), answered: 0 }
     this.#groups.set(name, group)
     this.#groupOf.set(call, group)
     group.steps.set(call, command)
@@ -79,15 +81,12 @@ export class Steps {
     for (const [call, reply] of replies) this.#replies.set(call, reply)
   }
 
-  /** A large step may be why the write has failed. Nobody takes it along again, or waits for its tries. */
-  failed(call: RowsCall, { replies }: Joint): void {
+  /** A large step may be why its write has failed. Nobody takes it along again, or waits for its tries. */
+  failed(call: RowsCall): void {
     const group = this.#ledBy(call)
-    if (!group) return
-    for (const each of [call, ...replies.map(([other]) => other)]) {
-      if (!isLargeStep(group.steps.get(each)?.value ?? '')) continue
-      this.#suspects.add(each)
-      endTurn(group, each)
-    }
+    if (!group?.isLarge) return
+    this.#suspects.add(call)
+    endTurn(group, call)
   }
 
   /** `record` was read for `call`, which has nothing to write. */
