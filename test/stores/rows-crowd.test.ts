@@ -365,6 +365,23 @@ test('I11 a large step that the database refuses holds up the other large ones f
   expect(carried).toEqual([])
 })
 
+test('I11 large steps stay in line when a shared write fails: else a busy database would get a crowd', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const rows = distant(new MemoryRows(() => world.now), runtime, 400)
+  const busy = [new AlonceError('STORE_UNAVAILABLE', 'Busy.', { maybeApplied: false })]
+  const applied: unknown[] = []
+  const swap: Rows['swap'] = async (key, version, next) => {
+    if (next.body.includes('third') && busy.length > 0) throw busy.pop()
+    const answer = await rows.swap(key, version, next)
+    applied.push(answer.applied)
+    return answer
+  }
+  const steps = ['first', 'second', 'third'].map((name) => `B ${name} ${'x'.repeat(9000)}`)
+  expect(await sentTogether(world, rowStore({ ...rows, swap }, { runtime }), steps)).toEqual(['saved', 'saved', 'saved'])
+  expect([busy, applied.includes(false)]).toEqual([[], false])
+})
+
 test('I11 steps that are sent again, and are there already, share a read', async () => {
   const world = new World()
   const runtime = world.client()

@@ -196,7 +196,7 @@ class RowStore implements Store {
       } catch (error) {
         known = afterFailure(known, command, call.isHeldBack ? undefined : error)
         failures++
-        if (joint && !call.isHeldBack) this.#steps.failed(call)
+        if (joint?.replies.length === 0 && !call.isHeldBack) this.#steps.failed(call)
         // An error that would be final may be about another step.
         if (joint?.replies.length && !isAlonceError(error, 'STORE_UNAVAILABLE')) await call.retryAfter(0, error)
         else await this.#pause(call, error, failures)

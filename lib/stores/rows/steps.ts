@@ -81,7 +81,7 @@ export class Steps {
     for (const [call, reply] of replies) this.#replies.set(call, reply)
   }
 
-  /** A large step may be why its write has failed. Nobody takes it along again, or waits for its tries. */
+  /** A write that carried no other step has failed, perhaps for its size. Nobody takes a large one along again, or waits for its tries. */
   failed(call: RowsCall): void {
     const group = this.#ledBy(call)
     if (!group?.isLarge) return
