@@ -246,7 +246,7 @@ test.skipIf(missing)(
     let moves = 0
     const sendCommand = ([name = '', ...args]: readonly string[]) =>
       moves-- > 0 ? Promise.reject(new Error('MOVED 3999 127.0.0.1:6381')) : admin.call(name, ...args)
-    const options = { store: redisStore({ client: { sendCommand } }), key: 'moved', onHeld: 'skip' } as const
+    const options = { store: redisStore({ client: { sendCommand }, ...PATIENT }), key: 'moved', onHeld: 'skip' } as const
     await withLock(options, () => {
       moves = 1
     })

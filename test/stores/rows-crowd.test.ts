@@ -51,6 +51,30 @@ test('I55 1,200 calls at once: time in line for a connection is no outage, and n
   expect(charges).toBe(600)
 })
 
+test.each(['at once', 'after a write in doubt'])(
+  'I55 1,500 calls that are denied %s: none takes that for an outage',
+  async (when) => {
+    const world = new World()
+    const runtime = world.client()
+    const memory = new MemoryRows(() => world.now)
+    const tried = new Set<string>()
+    const moved = new AlonceError('STORE_NOT_FOUND', 'MOVED', { retryAfterMs: 1000 })
+    const swap: Rows['swap'] = async (key) => {
+      const isFirst = when !== 'at once' && tried.size < tried.add(key).size
+      throw isFirst ? new AlonceError('STORE_UNAVAILABLE', 'Cut off.', { maybeApplied: true }) : moved
+    }
+    const load: Rows['load'] = (key) => (when === 'at once' ? Promise.reject(moved) : memory.load(key))
+    const store = rowStore(distant({ name: 'rows', load, swap }, runtime, 2), { runtime })
+    const options = { store, operation: 'charge', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+    let charges = 0
+    const calls = Array.from({ length: 1500 }, (_, key) => withIdempotency({ ...options, key }, () => ++charges))
+    const sinceMs = world.now
+    await world.run(Promise.allSettled(calls))
+    expect(charges).toBe(0)
+    expect(world.now - sinceMs).toBeLessThan(when === 'at once' ? 100 : 10_000)
+  },
+)
+
 test('I48 time in which the process stood still is no outage for those in line either', async () => {
   const world = new World()
   const process = world.client()

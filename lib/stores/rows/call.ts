@@ -45,6 +45,8 @@ function started<A>(request: () => Promise<A>): Promise<A> {
 export class RowsCall {
   /** See `Backlog`. */
   rank: Rank = 'begun'
+  /** Of a call that has a place in the `Line`: it gives that up. */
+  stepAside: (() => void) | undefined
   readonly #connection: Connection
   readonly #call: Call
   readonly #key: string | undefined
@@ -176,11 +178,13 @@ export class RowsCall {
   }
 
   /**
-   * As `retryAfter`, for a denial that says it may pass, or follows a write that may have been applied: the caller has to hear of that
-   * above all. Whatever follows is no outage.
+   * As `retryAfter`, for a denial that follows a write that may have been applied: the caller has to hear of that above all. And for one
+   * that says it may pass, but not of new work, which loses nothing by failing. Whatever follows is no outage.
    */
   async retryDenied(ms: number, error: unknown, isLast: boolean): Promise<void> {
-    if (!isAlonceError(error) || !DENIALS.test(error.code) || !(this.#call.resent || error.retryAfterMs)) throw error
+    if (!isAlonceError(error) || !DENIALS.test(error.code)) throw error
+    if (!this.#call.resent && (this.stepAside || !error.retryAfterMs)) throw error
+    this.stepAside?.()
     this.#contendedKey ??= this.#key
     await this.retryAfter(ms, error, isLast).catch(() => {
       if (!this.#call.resent) throw error

@@ -13,11 +13,11 @@ export class Line {
   #served = 0
 
   /**
-   * `stepAside`: the database answers, but the row is busy. Those behind need not wait for that.
+   * Sets the call's `stepAside`: the database answers, but the row is busy, or denied. Those behind need not wait for that.
    *
    * @throws AlonceError `STORE_UNAVAILABLE` when those in front are not served either, or the caller's own time is over
    */
-  async take<T>(call: RowsCall, work: (stepAside: () => void) => Promise<T>): Promise<T> {
+  async take<T>(call: RowsCall, work: () => Promise<T>): Promise<T> {
     if (this.#free > 0) this.#free--
     else await this.#wait(call)
     let hasPlace = true
@@ -27,8 +27,9 @@ export class Line {
       this.#served++
       this.#passOn()
     }
+    call.stepAside = stepAside
     try {
-      const result = await work(stepAside)
+      const result = await work()
       stepAside()
       return result
     } finally {

@@ -147,10 +147,10 @@ class RowStore implements Store {
   execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
     const call = new RowsCall(this.#connection, options, command.key)
     call.rank = rankOf(command)
-    const run = (stepAside?: () => void): Promise<Reply> =>
+    const run = (): Promise<Reply> =>
       this.#yielding(
         call,
-        this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call, stepAside)),
+        this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call)),
       )
     if (command.type === 'once.checkpoint') return this.#steps.take(call, command, run) as Promise<ReplyTo<C>>
     // What has begun goes first: its lease is running.
@@ -164,7 +164,7 @@ class RowStore implements Store {
     return answer.then(turn, turn).then(() => answer)
   }
 
-  async #run(command: Command, call: RowsCall, stepAside?: () => void): Promise<Reply> {
+  async #run(command: Command, call: RowsCall): Promise<Reply> {
     const { key } = command
     let known = this.#recall(command, call)
     for (let failures = 0, refusals = 0; ; ) {
@@ -186,7 +186,7 @@ class RowStore implements Store {
           known = { record: this.#seen.remember(command, recordOf(answer.row, key)), isFresh: true }
           // In a crowd one wins each round. Who pauses lets the others finish, and must look again: what it knows is old by then.
           if (++refusals <= 2) continue
-          stepAside?.()
+          call.stepAside?.()
           await call.giveWay(key, backOffMs(this.runtime.random, refusals - 2, CROWD_MS))
         } else if (known.isFresh) {
           this.#steps.found(call, record, moment)
