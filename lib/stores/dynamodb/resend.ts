@@ -135,9 +135,9 @@ export class RetryingSender {
   }
 }
 
-/** A request that failed for good was not applied. Earlier ones that had no answer may have been. */
+/** A request that was denied, or failed for good, was not applied. Earlier ones that had no answer may have been. */
 const mayBeApplied = (verdict: Verdict, log: RequestLog): boolean =>
-  verdict.kind === 'fatal' ? log.isRepeated : log.isUnsure || (verdict.kind === 'again' && verdict.sent)
+  'error' in verdict ? log.isRepeated : log.isUnsure || (verdict.kind === 'again' && verdict.sent)
 
 /** DynamoDB answers, and the record's owner is at work: that is no outage, whatever becomes of later sendings. */
 export const isConflict = (error: unknown): boolean => (error as Error | undefined)?.name === 'TransactionConflictException'
@@ -298,6 +298,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
   let waitingSinceMs: number | undefined = Number.POSITIVE_INFINITY
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
+  let refresh: Promise<boolean> | undefined
   let keptUntilMs = Number.NEGATIVE_INFINITY
   /** The first denial since the last write. The key may be revoked, or the machine's role: the SDK takes that when a source fails. */
   let deniedSinceMs: number | undefined
@@ -315,6 +316,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
     // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has all the time that it needs.
     if (nowMs - Math.min(waitingSinceMs, refreshingSinceMs) > CREDENTIALS_MS) {
       waitingSinceMs = refreshingSinceMs = Number.POSITIVE_INFINITY
+      refresh = undefined
       client = sdkClient({ ...config, region, requestHandler: requestHandler as never }, noting)
     }
     ;(command as SdkCommand).input[LOG] = log
@@ -332,10 +334,13 @@ function ownClient(config: DynamoDBClientConfig): Client {
       const isDenied = /^(AccessDenied|InvalidSignature)/.test(name)
       if (isDenied) deniedSinceMs ??= nowMs
       const isUnknown = (isNoKey || (isDenied && nowMs - (deniedSinceMs ?? nowMs) >= DENIED_MS)) && nowMs > keptUntilMs
+      // Another request may have asked for the new key, which the next sending of this one needs too.
+      if (isNoKey && !isUnknown) await refresh
       if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
       else if (!/^ExpiredToken/.test(name)) throw error
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
-      if (!(await hasNewKey(asked)) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
+      refresh = hasNewKey(asked)
+      if (!(await refresh) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
       if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
       throw error
     }

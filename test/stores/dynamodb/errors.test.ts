@@ -159,6 +159,32 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await store.read(key)).toBeUndefined()
   })
 
+  test('L8 all requests that meet a deleted key wait for the new one, however slow its source', async () => {
+    const keys = ['key1', 'key2']
+    const credentials = async () => {
+      await new Promise((resolve) => systemRuntime.timer.after(200, () => resolve(0)))
+      return { accessKeyId: keys.shift() ?? 'key2', secretAccessKey: 'secret' }
+    }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, ...PATIENT })
+    expect(await Promise.all([1, 2, 3].map(() => store.read(key)))).toEqual([undefined, undefined, undefined])
+  })
+
+  test('a token that has expired at the source of the credentials is a denial: nothing was sent', async () => {
+    let isOver = false
+    const credentials = async () => {
+      if (isOver) throw Object.assign(new Error('Token expired'), { name: 'ExpiredTokenException' })
+      return { accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date(0) }
+    }
+    const store = dynamodbStore({
+      tableName: 'alonce',
+      clientConfig: localConfig({ credentials, requestHandler: refusingFirstKey() }),
+    })
+    await store.read(key)
+    isOver = true
+    await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+  })
+
   test('L3 credentials that have expired are fetched anew, although they are still good by our slow clock', async () => {
     let issued = 0
     const expiration = new Date(Date.now() + 3_600_000)
