@@ -59,7 +59,7 @@ export async function purge(session: Session): Promise<number> {
   if (!backend.purge)
     return session.nothing(`There is nothing to purge in ${backend.description}: it deletes old records by itself.`)
   let records = 0
-  for (let purged = PURGED_AT_ONCE; purged === PURGED_AT_ONCE; records += purged) purged = await backend.purge(PURGED_AT_ONCE)
+  for (let purged = PURGED_AT_ONCE; purged >= PURGED_AT_ONCE; records += purged) purged = await backend.purge(PURGED_AT_ONCE)
   session.print({ records }, `Deleted ${plural(records, 'old record')}.\n`)
   return STATUS.done
 }

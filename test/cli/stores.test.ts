@@ -391,6 +391,19 @@ describe('doctor finds what is wrong', () => {
     expect((await client.query('SELECT FROM pg_class WHERE relname = $1', [table])).rowCount).toBe(1)
   })
 
+  test('purge goes on to the end on a quorum, whose members together delete more than it asks of each', async () => {
+    const urls = [1, 2, 3].map(() => `sqlite:${join(folder, `${name()}.db`)}`)
+    for (const url of urls) {
+      await using store = await openStore(url)
+      await store.read(onceKey('charge', { key: 1 })) // makes the table
+      using database = new DatabaseSync(url.slice('sqlite:'.length))
+      database.exec(
+        "WITH RECURSIVE s(n) AS (SELECT 1 UNION SELECT n + 1 FROM s WHERE n < 1001) INSERT INTO alonce SELECT n, 1, '{}', 1 FROM s",
+      )
+    }
+    expect((await type({}, 'purge', '--store', `quorum: ${urls.join(' ')}`)).out).toBe('Deleted 3003 old records.\n')
+  })
+
   test('a quorum whose members are away', async () => {
     const away = 'redis://127.0.0.1:1'
     const { sqlite } = STORES
