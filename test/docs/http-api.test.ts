@@ -73,6 +73,27 @@ test('the example in Python charges once though its result is refused, by the se
   }
 })
 
+test('the example in Python keeps its result though a limiter refuses it for rounds on end', async () => {
+  const { address } = await embedded()
+  let refusals = 40
+  const front = await balancer((asked, response) => {
+    if (asked.url?.endsWith('/complete') && refusals-- > 0) return void response.writeHead(429).end()
+    passOn(asked, response, address)
+  })
+  expect(await outputOf(hurried(exampleIn('python')), 'python3', front)).toMatch(/^charged\n(.*1250 cents.*\n){2}$/)
+})
+
+test('the example in Python renews its lease before each round of its result, which may take long', async () => {
+  const { address } = await embedded()
+  const paths: unknown[] = []
+  const front = await balancer((asked, response) => {
+    paths.push(asked.url?.split('/').at(-1))
+    passOn(asked, response, address)
+  })
+  await outputOf(exampleIn('python'), 'python3', front)
+  expect(paths).toEqual(['begin', 'extend', 'complete', 'begin'])
+})
+
 test('the example in Python does not charge on the rest of a lease, and gives it back', async () => {
   const paths: unknown[] = []
   const front = await balancer((asked, response) => {
@@ -85,10 +106,10 @@ test('the example in Python does not charge on the rest of a lease, and gives it
 
 test('the example in Python keeps its result through a balancer’s error pages, also for more than a round', async () => {
   const { address } = await embedded()
-  const failures = [404, 429, 500, 502, 504, 521, 403, 408]
+  const failures = [429, 500, 502, 504, 521, 403, 408, ...Array(6).fill(404)]
   const front = await balancer((asked, response) => {
     const failure = !asked.url?.endsWith('/begin') && failures.shift()
-    if (failure) return void response.writeHead(failure).end('<html>')
+    if (failure) return void response.writeHead(failure).end(failure === 404 ? '{"status":"error"}' : '<html>')
     passOn(asked, response, address)
   })
   expect(await outputOf(hurried(exampleIn('python')).replace('most=8', 'most=2'), 'python3', front)).toBe(
