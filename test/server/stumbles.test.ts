@@ -1,5 +1,5 @@
-import { readFileSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { readdirSync, readFileSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { addressesAt } from '../../lib/server/addresses.ts'
 import { serverSettings } from '../../lib/server/options.ts'
@@ -18,6 +18,30 @@ test('a server that has lost its folder does not overwrite the last good backup'
   const [, kept = file] = /is kept as (\S+)\.\n/.exec((await backup(empty)).err) ?? []
   expect(await backup(empty)).toMatchObject({ status: 0, err: '' })
   expect(readFileSync(kept).equals(good)).toBe(true)
+})
+
+test('nor do two backups at once, of which the other keeps the good one just before this one would', async () => {
+  const [lost, empty, file] = [await embedded(), await embedded(), join(newFolder(), 'latest')]
+  await pay(lost.store, 'first')
+  await alonce(['backup', file, '--store', `raft://${lost.address}`])
+  const good = readFileSync(file)
+  const other = join(newFolder(), 'other.cjs')
+  writeFileSync(
+    other,
+    `const files = require('node:fs/promises'), { rename } = files, { NODE_OPTIONS, ...env } = process.env
+    let isFirst = true
+    files.rename = (...paths) => {
+      if (isFirst) require('node:child_process').execFileSync(process.execPath, [...process.execArgv, ...process.argv.slice(1)], { env })
+      isFirst = false
+      return rename(...paths)
+    }
+    require('node:module').syncBuiltinESMExports()`,
+  )
+  const { status, err } = await alonce(['backup', file, '--store', `raft://${empty.address}`], {
+    NODE_OPTIONS: `--require ${other}`,
+  })
+  const [, kept = file] = /is kept as (\S+)\.\n/.exec(err) ?? []
+  expect([status, readFileSync(kept).equals(good), readdirSync(dirname(file)).length]).toEqual([0, true, 2])
 })
 
 test('a backup does not replace a file that it can’t read: that may be the last good one', async () => {

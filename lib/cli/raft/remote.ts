@@ -62,8 +62,13 @@ async function keepIfForeign(file: string, clusterId: string, session: Session):
     if (error.code !== 'ENOENT' && !isAlonceError(error)) throw error.suppressed ?? error
   })
   if (!older || older.clusterId === clusterId) return
-  const kept = `${file}.${older.clusterId.slice(0, 8)}`
-  await rename(file, kept)
+  // Another run may have kept it meanwhile, and put its own in its place. So look again, where nobody else comes.
+  const aside = `${file}.${systemRuntime.random.id().slice(0, 6)}.older`
+  await rename(file, aside)
+  const moved = await checkBackup(aside)
+  if (moved.clusterId === clusterId) return rename(aside, file)
+  const kept = `${file}.${moved.clusterId.slice(0, 8)}`
+  await rename(aside, kept)
   session.log({ event: 'kept', file: kept }, `The backup before this one is of another cluster, and is kept as ${kept}.`)
 }
 
