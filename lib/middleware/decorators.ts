@@ -83,6 +83,9 @@ function decorator(name: string, wrap: (method: Method) => Method): AsyncMethodD
     if (typeof descriptor?.value !== 'function') throw misplaced(name, descriptor?.get ? 'accessor' : 'field or class')
     // In place: `applyDecorators` of NestJS 11 drops what a decorator returns.
     descriptor.value = withMetadata(descriptor.value, wrap)
+    // The compiler puts it there only after the last decorator, and one above this may register `target[name]`.
+    if (Object.hasOwn(Object(first), second as PropertyKey))
+      Reflect.defineProperty(first as object, second as PropertyKey, { value: descriptor.value })
     return descriptor
   }
   return decorate as AsyncMethodDecorator<Any[]>

@@ -120,6 +120,14 @@ async function run(command: string, args: readonly string[]): Promise<string> {
 const printedBy = async (file: string): Promise<unknown> =>
   JSON.parse(await run(process.execPath, ['--conditions=@alonce/source', file]))
 
+test('a legacy decorator above it that takes the method from the prototype gets the protected one', async () => {
+  let charges = 0
+  const prototype = { charge: async () => ++charges }
+  const descriptor = Object.getOwnPropertyDescriptor(prototype, 'charge') as TypedPropertyDescriptor<() => Promise<number>>
+  Idempotent({ store: memoryStore(), operation: 'charge', key: () => 'p1' })(prototype, 'charge', descriptor)
+  expect([await prototype.charge(), await prototype.charge()]).toEqual([1, 1])
+})
+
 test('a decorator works for a caller that drops what it returns, as applyDecorators of NestJS 11 does', async () => {
   let charges = 0
   const descriptor = { value: async () => ++charges }
