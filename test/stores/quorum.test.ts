@@ -310,6 +310,14 @@ describe('the port', () => {
     expect(await rows.purge?.(100)).toBe(3)
   })
 
+  test('a purge that reaches no member fails', async () => {
+    const away = (name: string): Rows => ({
+      ...down(name),
+      purge: () => Promise.reject(unanswered(name, new Error('refused'), false)),
+    })
+    await expect(quorumRows(['a', 'b', 'c'].map(away)).purge?.(100)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
   test('all keys are listed once, also those that one member has missed', async () => {
     const [a, b, c] = ['a', 'b', 'c'].map((): Rows => sqliteRows({ path: ':memory:' })) as [Rows, Rows, Rows]
     await quorumRows([down('a'), b, c]).swap('lock/1', undefined, { ...row(Date.now()), untilMs: EVER })

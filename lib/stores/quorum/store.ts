@@ -208,6 +208,7 @@ export class QuorumRows implements Rows {
 
   async purge(most: number): Promise<number> {
     const purged = await Promise.allSettled(this.#quorum.members.map((member) => member.purge?.(most) ?? 0))
+    if (purged.every((one) => one.status === 'rejected')) throw purged[0]?.reason
     return purged.reduce((sum, one) => sum + (one.status === 'fulfilled' ? one.value : 0), 0)
   }
 
