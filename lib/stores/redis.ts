@@ -14,6 +14,7 @@ import {
   transactionOpen,
   unanswered,
   type Watcher,
+  withoutArguments,
 } from './rows/rows.ts'
 import type { Store } from './store.ts'
 
@@ -232,8 +233,8 @@ function connection(client: Ioredis | NodeRedis): Connection {
 
 function failure(error: unknown): AlonceError {
   const said = error instanceof Error ? error.message : String(error)
-  // Redis repeats the arguments of an unknown command, and ioredis those of any refused one: the password, or the record.
-  const message = said.replace(/, with args beginning with.*/s, '')
+  // ioredis puts the arguments of a refused command into its error: the password, or the record.
+  const message = withoutArguments(said)
   const cause = Object(error).command || message !== said ? new Error(message) : error
   if (/\b(NOAUTH|WRONGPASS|NOPERM|ACL failure|user executing the script)\b/.test(message))
     return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })

@@ -391,6 +391,17 @@ describe('doctor finds what is wrong', () => {
     expect((await client.query('SELECT FROM pg_class WHERE relname = $1', [table])).rowCount).toBe(1)
   })
 
+  test.skipIf(serverMissing('redis'))(
+    'a Redis that knows no login, and repeats its arguments: the password is not shown',
+    async () => {
+      const redis = await startRedis(['--rename-command', 'AUTH', '', '--rename-command', 'HELLO', ''])
+      onTestFinished(() => redis.stop())
+      const shown = JSON.stringify(await wrongWith(redis.url.replace('//', '//ann:hunter2@')))
+      expect(shown).toContain('unknown command')
+      expect(shown).not.toContain('hunter2')
+    },
+  )
+
   test('purge goes on to the end on a quorum, whose members together delete more than it asks of each', async () => {
     const urls = [1, 2, 3].map(() => `sqlite:${join(folder, `${name()}.db`)}`)
     for (const url of urls) {

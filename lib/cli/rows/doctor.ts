@@ -5,6 +5,7 @@ import type { Interval } from '../../records/time.ts'
 import { systemClock } from '../../runtime.ts'
 import type { Database } from '../../stores/databases.ts'
 import { EMPTIED } from '../../stores/quorum/hear.ts'
+import { withoutArguments } from '../../stores/rows/rows.ts'
 import { nameIn } from '../../stores/sqlite-rows.ts'
 import type { Finding } from '../backend.ts'
 import { durationText } from '../format.ts'
@@ -21,7 +22,7 @@ export async function diagnose(database: Database): Promise<readonly Finding[]> 
     if (kind === 'sqlite' || findings.some(({ severity }) => severity === 'error')) return findings
     return [...findings, await clockFinding(database)]
   } catch (error) {
-    const found = error instanceof Error ? error.message : String(error)
+    const found = withoutArguments(error instanceof Error ? error.message : String(error))
     const remedy = isAlonceError(error) ? undefined : 'Check the URL and the network.'
     return [{ check: `${kind}.server`, severity: 'error', found, remedy }]
   }

@@ -132,3 +132,6 @@ export const refusedRow = (key: string, { message, cause, maybeApplied }: Alonce
 /** The caller has a transaction open on the store's connection. A mistake, but one that passes: a completion must be sent again. */
 export const transactionOpen = (option: string, problem: string): AlonceError =>
   new AlonceError('CONFIG_INVALID', `Option "${option}" has a transaction open, ${problem}`, { option, retryAfterMs: 100 })
+
+/** Redis repeats the arguments of a command that it does not know, which may be the password. */
+export const withoutArguments = (message: string): string => message.replace(/, with args beginning with.*/s, '')
