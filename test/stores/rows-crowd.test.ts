@@ -75,6 +75,17 @@ test.each(['at once', 'after a write in doubt'])(
   },
 )
 
+test('I55 a call whose connections break while others are denied has met no outage: after MOVED, the client leaves the server', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const load: Rows['load'] = (key) =>
+    Promise.reject(key === ORDER ? new AlonceError('STORE_UNAVAILABLE', 'Closed.') : new AlonceError('STORE_NOT_FOUND', 'MOVED'))
+  const store = rowStore(distant({ name: 'rows', load, swap: () => expect.unreachable() }, runtime, 2), { runtime })
+  const options = { store, operation: 'order', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  const calls = [1, 2].map((key) => withIdempotency({ ...options, key }, () => 'ran').catch(({ code }) => code))
+  expect(await world.run(Promise.all(calls))).toEqual(['STORE_UNAVAILABLE', 'STORE_NOT_FOUND'])
+})
+
 test('I48 time in which the process stood still is no outage for those in line either', async () => {
   const world = new World()
   const process = world.client()

@@ -179,13 +179,13 @@ export class RowsCall {
 
   /**
    * As `retryAfter`, for a denial that follows a write that may have been applied: the caller has to hear of that above all. And for one
-   * that says it may pass, but not of new work, which loses nothing by failing. Whatever follows is no outage.
+   * that says it may pass, but not of new work, which loses nothing by failing. Whatever follows is no outage, for the other calls neither.
    */
   async retryDenied(ms: number, error: unknown, isLast: boolean): Promise<void> {
     if (!isAlonceError(error) || !DENIALS.test(error.code)) throw error
+    this.#connection.activity.note()
     if (!this.#call.resent && (this.stepAside || !error.retryAfterMs)) throw error
     this.stepAside?.()
-    this.#contendedKey ??= this.#key
     await this.retryAfter(ms, error, isLast).catch(() => {
       if (!this.#call.resent) throw error
       throw new AlonceError('STORE_UNAVAILABLE', error.message, { key: this.#key, cause: error, maybeApplied: true })
