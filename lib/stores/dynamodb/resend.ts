@@ -92,7 +92,9 @@ export class RetryingSender {
       if (!this.#clock.known) throw undated()
       return connections.count({ refused: false, output: output as Output })
     }
-    throw unavailable(tableName, call.resent, cause)
+    const failure = unavailable(tableName, call.resent, cause)
+    // DynamoDB has refused the key, so whatever has followed is no outage.
+    throw wasStale ? fatal(failure, call) : failure
   }
 
   /** Before the next sending; `false`: it would come too late. */

@@ -360,6 +360,13 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(wire.sent).toHaveLength(4)
   })
 
+  test('I33 a key that was refused is no outage, though the second try fails otherwise', async () => {
+    const { world, server, store } = await stage()
+    const refusals = [{ status: 400, body: coral('ExpiredTokenException', 'old') }]
+    server.answer = () => refusals.pop() ?? { status: 500, body: coral('InternalServerError', 'away') }
+    await expect(world.run(store.execute(acquire))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key })
+  })
+
   test('a table with other keys', async () => {
     const { client } = await testTable()
     const TableName = `alonce-${randomUUID()}`
