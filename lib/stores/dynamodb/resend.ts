@@ -336,10 +336,12 @@ function ownClient(config: DynamoDBClientConfig): Client {
       const isDenied = /^(AccessDenied|InvalidSignature)/.test(name)
       if (isDenied) deniedSinceMs ??= nowMs
       const isUnknown = (isNoKey || (isDenied && nowMs - (deniedSinceMs ?? nowMs) >= DENIED_MS)) && nowMs > keptUntilMs
-      // Another request may have asked for the new key, which the next sending of this one needs too.
-      if (isNoKey && !isUnknown) await refresh
       if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
-      else if (!/^ExpiredToken/.test(name)) throw error
+      else if (!/^ExpiredToken/.test(name)) {
+        // Another request may have asked for the new key, which the next sending of this one needs too.
+        if (isNoKey) await refresh
+        throw error
+      }
       refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
       refresh = hasNewKey(asked)
       if (!(await refresh) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
