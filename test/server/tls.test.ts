@@ -1,15 +1,20 @@
 import { exec } from 'node:child_process'
+import { once } from 'node:events'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { lockKey } from '../../lib/records/key.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { Certificates, readCertificate } from '../../lib/server/certificates.ts'
 import { raftStore } from '../../lib/server/index.ts'
+import { Forwarder } from '../../lib/server/peers/forwarder.ts'
 import { askHello } from '../../lib/server/peers/hello.ts'
 import { endpointAt } from '../../lib/stores/raft/endpoint.ts'
+import { NO_BODY } from '../../lib/stores/raft/protocol.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { pay, three } from './cluster.ts'
 import { alonce, embedded, newFolder } from './running.ts'
@@ -48,6 +53,28 @@ test('members need a certificate of the authority, clients none; one near its en
   const shown = await promisify(exec)(`openssl s_client -connect ${address} < /dev/null`)
   expect(shown.stdout).toContain(readFileSync(files.cert, 'utf8'))
   expect(await pay(store, 'second')).toBe('first')
+})
+
+test('a follower connects to its leader with the authority that it has now: that may have been exchanged', async () => {
+  const [old, now] = [await readCertificate((await authority(5)).files), await readCertificate((await authority(5)).files)]
+  const leader = createServer(now.pem).listen(0, '127.0.0.1')
+  onTestFinished(() => void leader.close())
+  await once(leader, 'listening')
+  let upgrades = 0
+  leader.on('upgrade', (_, socket) => {
+    upgrades++
+    socket.destroy()
+  })
+  const address = `127.0.0.1:${(leader.address() as AddressInfo).port}`
+  let tls = old.pem
+  const node = { id: 1, lead: 2, group: { members: [1] } }
+  const transport = { addressOf: () => address, endpointAt: () => endpointAt(address, { tls }) }
+  const forwarder = new Forwarder(node as never, transport as never, () => expect.unreachable())
+  await forwarder.ask('read', NO_BODY)
+  expect(upgrades).toBe(0)
+  tls = now.pem
+  await forwarder.ask('read', NO_BODY)
+  expect(upgrades).toBe(1)
 })
 
 test('the page’s certificates pass the strict check, which Python makes since 3.13', async () => {
