@@ -8,10 +8,15 @@ export interface HttpProviderOptions {
   readonly timeoutMs?: number
   /** Default: the global one. */
   readonly fetch?: typeof globalThis.fetch
+  /** Hears why a charge has failed: the caller of the API gets a 503, which does not tell. Default: nobody. */
+  readonly log?: (line: string) => void
 }
 
 /** A payment provider that supports the `Idempotency-Key` header, such as Stripe. */
-export function httpProvider({ url, timeoutMs = 5000, fetch = globalThis.fetch }: HttpProviderOptions): PaymentProvider {
+export function httpProvider({ url, timeoutMs = 5000, fetch = globalThis.fetch, log }: HttpProviderOptions): PaymentProvider {
+  // `fetch` would refuse each call, by an error that shows the URL.
+  if (!URL.canParse(url) || url.includes('@'))
+    throw new Error('Give the provider’s URL as https://… without a path or a password.')
   return {
     async charge(payment: Payment, idempotencyKey: string | undefined): Promise<Charge> {
       const headers: Record<string, string> = { 'content-type': 'application/json' }
@@ -21,11 +26,18 @@ export function httpProvider({ url, timeoutMs = 5000, fetch = globalThis.fetch }
         const answer = await fetch(`${url}/charges`, { method: 'POST', headers, body: JSON.stringify(payment), signal })
         return chargeOf(answer.status, (await answer.json()) as Partial<Record<string, unknown>>)
       } catch (cause) {
+        log?.(`The payment provider has failed: ${reasonOf(cause)}`)
         if (cause instanceof ProviderMisused) throw cause
         throw new OutcomeUnknown('The payment provider gave no clear answer. It may have made the charge.', { cause })
       }
     },
   }
+}
+
+/** `fetch` says only "fetch failed". Where all addresses of a name fail, its cause has a code but no message. */
+function reasonOf(error: unknown): string {
+  const { cause } = error as { readonly cause?: NodeJS.ErrnoException }
+  return cause ? `${error}: ${cause.code ?? cause.message}` : String(error)
 }
 
 /** A bug in this function, such as one key for two different charges. Retries do not help. */

@@ -6,17 +6,9 @@ import { httpProvider } from './http-provider.ts'
 const url = process.env['PAYMENT_PROVIDER_URL']
 if (!url) throw new Error('Set PAYMENT_PROVIDER_URL to the URL of the payment provider: https://… without a path.')
 
-const provider = httpProvider({ url })
-
-/** The caller gets a 503, which tells nobody why. */
-function logged(error: Error): never {
-  console.error(`${error} ${error.cause ?? ''}`)
-  throw error
-}
-
 // All invocations of an environment share this handler, so it has no state of a single invocation.
 export const handler = paymentsHandler({
   store: dynamodbStore({ tableName: process.env['ALONCE_TABLE'] }),
-  provider: { charge: (payment, key) => provider.charge(payment, key).catch(logged) },
+  provider: httpProvider({ url, log: console.error }),
   ...telemetry,
 })

@@ -22,7 +22,7 @@ export interface AlonceStackProps extends StackProps {
   readonly alarmEmail?: string | undefined
 }
 
-const PROVIDER_URL = /^https:\/\/[^/?#\s]+$/
+const PROVIDER_URL = /^https:\/\/[^/?#@\s]+$/
 const SERVICES = ['payments', 'orders', 'settlement'].map((service): EventSource => ({ namespace: METRICS_NAMESPACE, service }))
 
 /** Alonce's table, the functions with their triggers, alarms and a dashboard. */
@@ -35,10 +35,7 @@ export class AlonceStack extends Stack {
   constructor(scope: Construct, id: string, { paymentProviderUrl, alarmEmail, ...props }: AlonceStackProps) {
     super(scope, id, props)
     if (!PROVIDER_URL.test(paymentProviderUrl)) {
-      throw configInvalid(
-        'paymentProviderUrl',
-        `must be https://… without a path, not "${paymentProviderUrl}". Set it in cdk.json.`,
-      )
+      throw configInvalid('paymentProviderUrl', 'must be https://… without a path or a password. Set it in cdk.json.')
     }
     const key = new Key(this, 'Key', { enableKeyRotation: true, description: 'Alonce: records, orders and balances' })
     const ordersTable = newOrdersTable(this, key)

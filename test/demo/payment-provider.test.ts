@@ -6,6 +6,7 @@ import { type Network, RequestLost } from '../../demo/network.ts'
 import { type PaymentProviderOptions, readJournal, startPaymentProvider } from '../../demo/payment-provider.ts'
 import { httpProvider } from '../../functions/payments/http-provider.ts'
 import type { Payment } from '../../functions/payments/payment.ts'
+import { freePort } from '../../scripts/dynamodb-local.ts'
 
 const payment: Payment = { paymentId: 'p1', accountId: 'a1', amountMinor: 1250, currency: 'EUR' }
 
@@ -73,6 +74,20 @@ test('When the answer is lost after the charge, the outcome is unknown, and the 
 test('When the provider does not answer in time, the outcome is unknown', async () => {
   const { url } = await start({ network: () => new Promise(() => undefined) })
   await expect(httpProvider({ url, timeoutMs: 20 }).charge(payment, 'k1')).rejects.toMatchObject({ name: 'OutcomeUnknown' })
+})
+
+test.each(['https://shop:hunter2@api.provider.example', 'https://hunter2@api.provider.example', 'hunter2'])(
+  'The URL %s is refused at once, by an error that does not show it',
+  (url) => {
+    expect(() => httpProvider({ url })).toThrow(/^(?!.*hunter2).*password/s)
+  },
+)
+
+test('Why the outcome is unknown is logged, down to the network’s error', async () => {
+  const lines: string[] = []
+  const provider = httpProvider({ url: `http://127.0.0.1:${await freePort()}`, log: (line) => lines.push(line) })
+  await expect(provider.charge(payment, 'k1')).rejects.toMatchObject({ name: 'OutcomeUnknown' })
+  expect(lines).toEqual([expect.stringContaining('ECONNREFUSED')])
 })
 
 test.each(['{}', 'not JSON', '{"paymentId":"p1","accountId":"a1","amountMinor":"7","currency":"EUR"}'])(

@@ -202,6 +202,8 @@ describe('the stack', () => {
     const make = (paymentProviderUrl: string) => () => new AlonceStack(new App(), 'Alonce', { paymentProviderUrl })
     expect(make('undefined')).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option: 'paymentProviderUrl' }))
     expect(make('https://api.provider.example/v1')).toThrow(/without a path/)
+    // `fetch` would refuse every call, and the template would show the password.
+    expect(make('https://shop:hunter2@api.provider.example')).toThrow(/^(?!.*hunter2).*password/s)
   })
 
   test('has not changed', () => {
