@@ -1,5 +1,5 @@
 import { readdirSync, readFileSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { addressesAt } from '../../lib/server/addresses.ts'
 import { serverSettings } from '../../lib/server/options.ts'
@@ -20,28 +20,48 @@ test('a server that has lost its folder does not overwrite the last good backup'
   expect(readFileSync(kept).equals(good)).toBe(true)
 })
 
-test('nor do two backups at once, of which the other keeps the good one just before this one would', async () => {
-  const [lost, empty, file] = [await embedded(), await embedded(), join(newFolder(), 'latest')]
+/** Backs up an empty cluster over the good backup of a lost one. `patch`: code that changes `files`, Node's module, in that process. */
+async function backUpOverForeign(patch: string) {
+  const [lost, empty, folder, preload] = [await embedded(), await embedded(), newFolder(), join(newFolder(), 'patch.cjs')]
+  const file = join(folder, 'latest')
   await pay(lost.store, 'first')
   await alonce(['backup', file, '--store', `raft://${lost.address}`])
   const good = readFileSync(file)
-  const other = join(newFolder(), 'other.cjs')
-  writeFileSync(
-    other,
-    `const files = require('node:fs/promises'), { rename } = files, { NODE_OPTIONS, ...env } = process.env
+  writeFileSync(preload, `const files = require('node:fs/promises')\n${patch}\nrequire('node:module').syncBuiltinESMExports()`)
+  const ended = await alonce(['backup', file, '--store', `raft://${empty.address}`], { NODE_OPTIONS: `--require ${preload}` })
+  return { ...ended, good, folder }
+}
+
+const keptIn = (err: string): string => /is kept as (\S+)\.\n/.exec(err)?.[1] ?? 'nowhere'
+
+test('nor do two backups at once, of which the other keeps the good one just before this one would', async () => {
+  const { status, err, good, folder } = await backUpOverForeign(`const { rename } = files, { NODE_OPTIONS, ...env } = process.env
     let isFirst = true
     files.rename = (...paths) => {
       if (isFirst) require('node:child_process').execFileSync(process.execPath, [...process.execArgv, ...process.argv.slice(1)], { env })
       isFirst = false
       return rename(...paths)
-    }
-    require('node:module').syncBuiltinESMExports()`,
-  )
-  const { status, err } = await alonce(['backup', file, '--store', `raft://${empty.address}`], {
-    NODE_OPTIONS: `--require ${other}`,
-  })
-  const [, kept = file] = /is kept as (\S+)\.\n/.exec(err) ?? []
-  expect([status, readFileSync(kept).equals(good), readdirSync(dirname(file)).length]).toEqual([0, true, 2])
+    }`)
+  expect([status, readFileSync(keptIn(err)).equals(good), readdirSync(folder).length]).toEqual([0, true, 2])
+})
+
+test('a backup tells where the good one is, if it can’t read that again under its new name', async () => {
+  const { status, err, good, folder } = await backUpOverForeign(`const { open } = files
+    files.open = async (path, ...more) => {
+      if (path.endsWith('.older')) throw Object.assign(new Error('EIO'), { code: 'EIO', syscall: 'open' })
+      return open(path, ...more)
+    }`)
+  expect([status, readFileSync(keptIn(err)).equals(good), readdirSync(folder).length]).toEqual([0, true, 2])
+})
+
+test('a backup goes on if another one has just taken the good one aside', async () => {
+  const { status, good, folder } = await backUpOverForeign(`const { rename } = files
+    files.rename = async (from, to) => {
+      if (to.endsWith('.older')) await rename(from, from + '.aside')
+      return rename(from, to)
+    }`)
+  const aside = readFileSync(join(folder, 'latest.aside'))
+  expect([status, aside.equals(good), readdirSync(folder).sort()]).toEqual([0, true, ['latest', 'latest.aside']])
 })
 
 test('a backup does not replace a file that it can’t read: that may be the last good one', async () => {

@@ -64,10 +64,15 @@ async function keepIfForeign(file: string, clusterId: string, session: Session):
   if (!older || older.clusterId === clusterId) return
   // Another run may have kept it meanwhile, and put its own in its place. So look again, where nobody else comes.
   const aside = `${file}.${systemRuntime.random.id().slice(0, 6)}.older`
-  await rename(file, aside)
-  const moved = await checkBackup(aside)
-  if (moved.clusterId === clusterId) return rename(aside, file)
-  const kept = `${file}.${moved.clusterId.slice(0, 8)}`
+  try {
+    await rename(file, aside)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return
+    throw error
+  }
+  const moved = await checkBackup(aside).catch(() => undefined)
+  if (moved?.clusterId === clusterId) return rename(aside, file)
+  const kept = moved ? `${file}.${moved.clusterId.slice(0, 8)}` : aside
   await rename(aside, kept)
   session.log({ event: 'kept', file: kept }, `The backup before this one is of another cluster, and is kept as ${kept}.`)
 }
