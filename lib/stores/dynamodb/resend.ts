@@ -58,6 +58,7 @@ export class RetryingSender {
     this.#client ??= clientOf(this.#settings)
     let cause: unknown
     let wasStale = false
+    let wasKeyRefused = false
     for (let sending = 1; sending <= maxAttempts && call.remainingMs > 0; sending++) {
       const client = this.#client
       const { connections } = client
@@ -81,6 +82,7 @@ export class RetryingSender {
         if (verdict.kind === 'refused') return connections.count({ refused: true, item: verdict.item, by: verdict.by })
         if (verdict.kind === 'fatal' || (verdict.kind === 'stale' && wasStale)) throw fatal(verdict.error, call)
         wasStale ||= verdict.kind === 'stale'
+        wasKeyRefused ||= wasStale || log.awaitsKey
         if (!isConflict(cause)) cause = error
         if (sending < maxAttempts && (await this.#pause(sending, call))) continue
         if (verdict.kind === 'stale') throw fatal(verdict.error, call)
@@ -94,7 +96,7 @@ export class RetryingSender {
     }
     const failure = unavailable(tableName, call.resent, cause)
     // DynamoDB has refused the key, so whatever has followed is no outage.
-    throw wasStale ? fatal(failure, call) : failure
+    throw wasKeyRefused ? fatal(failure, call) : failure
   }
 
   /** Before the next sending; `false`: it would come too late. */
@@ -139,7 +141,7 @@ export class RetryingSender {
 
 /** A request that was denied, or failed for good, was not applied. Earlier ones that had no answer may have been. */
 const mayBeApplied = (verdict: Verdict, log: RequestLog): boolean =>
-  'error' in verdict ? log.isRepeated : log.isUnsure || (verdict.kind === 'again' && verdict.sent)
+  'error' in verdict || log.awaitsKey ? log.isRepeated : log.isUnsure || (verdict.kind === 'again' && verdict.sent)
 
 /** DynamoDB answers, and the record's owner is at work: that is no outage, whatever becomes of later sendings. */
 export const isConflict = (error: unknown): boolean => (error as Error | undefined)?.name === 'TransactionConflictException'
@@ -180,6 +182,8 @@ export class RequestLog {
   isBroken = false
   /** The last response was not DynamoDB's, whose every one has a request id: a proxy answered, and its clock may be wrong. */
   isForeign = false
+  /** The key was refused, which the transport tells only when it has a new one. */
+  awaitsKey = false
   /** Where the last request went. */
   origin: string | undefined
 
@@ -336,8 +340,10 @@ function ownClient(config: DynamoDBClientConfig): Client {
       const isDenied = /^(AccessDenied|InvalidSignature)/.test(name)
       if (isDenied) deniedSinceMs ??= nowMs
       const isUnknown = (isNoKey || (isDenied && nowMs - (deniedSinceMs ?? nowMs) >= DENIED_MS)) && nowMs > keptUntilMs
+      const isExpired = /^ExpiredToken/.test(name)
+      log.awaitsKey = isNoKey || isUnknown || isExpired
       if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
-      else if (!/^ExpiredToken/.test(name)) {
+      else if (!isExpired) {
         // Another request may have asked for the new key, which the next sending of this one needs too.
         if (isNoKey) await refresh
         throw error

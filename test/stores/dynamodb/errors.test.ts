@@ -170,6 +170,18 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await Promise.all([1, 2, 3].map(() => store.read(key)))).toEqual([undefined, undefined, undefined])
   })
 
+  test('I33 a key that was refused is no outage, though the new one takes longer than the call', async () => {
+    const world = new World()
+    const keys = [{ accessKeyId: 'key1', secretAccessKey: 'secret' }]
+    const asked = Promise.withResolvers<void>()
+    const credentials = async () => keys.pop() ?? new Promise<never>(() => asked.resolve())
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime: world.client() })
+    const failure = store.execute(acquire).catch((error: unknown) => error)
+    await asked.promise
+    expect(await world.run(failure)).toMatchObject({ code: 'STORE_UNAVAILABLE', key })
+  })
+
   test('a token that has expired at the source of the credentials is a denial: nothing was sent', async () => {
     let isOver = false
     const credentials = async () => {
