@@ -316,6 +316,11 @@ describe('the port', () => {
       purge: () => Promise.reject(unanswered(name, new Error('refused'), false)),
     })
     await expect(quorumRows(['a', 'b', 'c'].map(away)).purge?.(100)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    // Redis needs no purge, and is not asked.
+    const { name, load, swap } = down('redis')
+    const mixed = quorumRows([away('a'), away('b'), { name, load, swap }])
+    await expect(mixed.purge?.(100)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    expect(await quorumRows(['a', 'b', 'c'].map((name) => ({ name, load, swap }))).purge?.(100)).toBe(0)
   })
 
   test('all keys are listed once, also those that one member has missed', async () => {

@@ -99,7 +99,7 @@ function watched(member: Rows): Rows {
     queue: member.queue,
     load: (key) => member.load(key).catch(tell),
     swap: (...swap) => member.swap(...swap).catch(tell),
-    purge: async (most) => member.purge?.(most) ?? 0,
+    ...(member.purge && { purge: member.purge.bind(member) }),
     watch: (watcher) => member.watch?.(watcher),
     ...(member.list && { list: member.list.bind(member) }),
   }
@@ -207,8 +207,10 @@ export class QuorumRows implements Rows {
   }
 
   async purge(most: number): Promise<number> {
-    const purged = await Promise.allSettled(this.#quorum.members.map((member) => member.purge?.(most) ?? 0))
-    if (purged.every((one) => one.status === 'rejected')) throw purged[0]?.reason
+    const purged = await Promise.allSettled(
+      this.#quorum.members.filter(({ purge }) => purge).map(async (member) => member.purge?.(most) ?? 0),
+    )
+    if (purged.length > 0 && purged.every((one) => one.status === 'rejected')) throw purged[0]?.reason
     return purged.reduce((sum, one) => sum + (one.status === 'fulfilled' ? one.value : 0), 0)
   }
 
