@@ -5,6 +5,7 @@ import { Redis } from 'ioredis'
 import { createClient, createClientPool, createCluster, createSentinel } from 'redis'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
+import { lockKey } from '../../lib/records/key.ts'
 import { type RedisOptions, redisRows, redisStore } from '../../lib/stores/redis.ts'
 import type { Row, Rows } from '../../lib/stores/rows/rows.ts'
 import { type Server, startRedis } from '../../scripts/servers.ts'
@@ -250,7 +251,11 @@ test.skipIf(missing)(
     await withLock(options, () => {
       moves = 1
     })
+    // So is the request of a new call, and a look: else one failover would end the election for all followers.
+    moves = 1
     expect(await withLock(options, () => 'ran')).toBe('ran')
+    moves = 1
+    expect(await options.store.read(lockKey('moved'))).toMatchObject({ kind: 'lock' })
   },
 )
 

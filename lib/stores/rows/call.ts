@@ -62,6 +62,7 @@ export class RowsCall {
   /** It has waited, and its next request goes out in any case. */
   #hasTurn = false
   #wasExcused = false
+  #wasDenied = false
   #hasLooked = false
   #hasReadAgain = false
   #crowdedMs = 0
@@ -179,14 +180,17 @@ export class RowsCall {
 
   /**
    * As `retryAfter`, for a denial that follows a write that may have been applied: the caller has to hear of that above all. And for one
-   * that says it may pass, but not of new work, which loses nothing by failing. Whatever follows is no outage, for the other calls neither.
+   * that says it may pass: new work then has one more try, at once, for it holds up the line. Whatever follows is no outage, for the other
+   * calls neither.
    */
   async retryDenied(ms: number, error: unknown, isLast: boolean): Promise<void> {
     if (!isAlonceError(error) || !DENIALS.test(error.code)) throw error
     this.#connection.activity.note()
-    if (!this.#call.resent && (this.stepAside || !error.retryAfterMs)) throw error
-    this.stepAside?.()
-    await this.retryAfter(ms, error, isLast).catch(() => {
+    const isNew = !this.#call.resent && this.stepAside !== undefined
+    if ((!this.#call.resent && !error.retryAfterMs) || (isNew && this.#wasDenied)) throw error
+    this.#wasDenied = true
+    if (!isNew) this.stepAside?.()
+    await this.retryAfter(isNew ? 0 : ms, error, isLast).catch(() => {
       if (!this.#call.resent) throw error
       throw new AlonceError('STORE_UNAVAILABLE', error.message, { key: this.#key, cause: error, maybeApplied: true })
     })
