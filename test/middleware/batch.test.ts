@@ -199,6 +199,17 @@ describe('streams', () => {
     expect(ran.sort()).toEqual(['102', '103', '104'])
   })
 
+  test('records whose keys a parser has dropped all run in order: they may be of one item', async () => {
+    const ran: unknown[] = []
+    const fail = (record: { eventID?: string | undefined }) => Promise.reject(ran.push(record.eventID))
+    const options = () => ({ ...once(), key: (record: { eventID?: string | undefined }) => record.eventID })
+    const changes = ['1', '2'].map((eventID) => ({ eventID, dynamodb: { SequenceNumber: eventID } }))
+    const events = ['3', '4'].map((eventID) => kinesis(eventID, undefined as never))
+    await idempotentDynamoDBBatch(fail, options())({ Records: changes }, context)
+    await idempotentKinesisBatch<KinesisStreamRecord>(fail, options())({ Records: events }, context)
+    expect(ran).toEqual(['1', '3'])
+  })
+
   test('the stream does not pass a failed record, in whatever order a wrapper has put them', async () => {
     const handler = idempotentDynamoDBBatch(() => Promise.reject(new Error('no stock')), {
       ...once(),
@@ -283,8 +294,22 @@ describe('the loop', () => {
       (index) => orderKeys[index] ?? [],
     )
     expect(as(await runInOrder(tasks, { concurrency: 1, mayStart: () => true }))).toEqual(['done', 'done', 'done', 'done'])
-    expect(ran.slice(0, 2)).toEqual([0, 1])
+    expect(ran).toEqual([0, 1, 2, 3])
   })
+
+  test.each([1, 10])(
+    'of a backlog the earliest run, %i at once: a stream goes on from the first that has not',
+    async (concurrency) => {
+      let starts = 0
+      const tasks = tasksOf(
+        400,
+        async () => undefined,
+        (index) => [`item ${Math.floor(index / 2)}`],
+      )
+      const verdicts = await runInOrder(tasks, { concurrency, mayStart: () => ++starts <= 100 })
+      expect(verdicts.findIndex(({ as }) => as !== 'done')).toBeGreaterThan(100 - 2 * concurrency)
+    },
+  )
 
   test('what may not start has failed, and so has its lane', async () => {
     let starts = 0

@@ -592,8 +592,8 @@ const bugs = {
   'middleware/batch/runner.ts': [
     {
       name: 'a message group continues after its first failure',
-      find: "if (earlier && earlier.as !== 'done') return",
-      replace: "if (earlier && earlier.as === 'out-of-time') return",
+      find: "verdicts[index]?.as === 'done'",
+      replace: "verdicts[index]?.as !== 'out-of-time'",
     },
     {
       name: 'duplicates in one batch run at once',

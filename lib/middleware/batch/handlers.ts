@@ -135,7 +135,8 @@ const byNumber = (a: string, b: string): number => (a.padStart(b.length, '0') < 
 const kinesis: Source<KinesisRecord> = {
   name: 'aws:kinesis',
   identifier: (record) => record.kinesis?.sequenceNumber,
-  group: (record) => record.kinesis?.partitionKey,
+  // Records whose keys a parser has dropped are one group, here and below.
+  group: (record) => record.kinesis?.partitionKey ?? '',
   isRetry: () => false,
 }
 
@@ -143,9 +144,8 @@ const dynamodb: Source<DynamoDBStreamRecord> = {
   name: 'aws:dynamodb',
   identifier: (record) => record.dynamodb?.SequenceNumber,
   group: (record) =>
-    record.dynamodb?.Keys &&
     JSON.stringify(
-      Object.entries(record.dynamodb.Keys).sort(([a], [b]) => (a < b ? -1 : 1)),
+      Object.entries(record.dynamodb?.Keys ?? {}).sort(([a], [b]) => (a < b ? -1 : 1)),
       (_, part) => (typeof part === 'bigint' ? String(part) : part),
     ),
   isRetry: () => false,

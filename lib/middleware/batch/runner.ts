@@ -201,58 +201,60 @@ export interface LoopLimits {
   readonly mayStart: () => boolean
 }
 
-/** The one loop over records, whatever queue or stream they come from. Never rejects; the verdicts are in the order of the tasks. */
-export function runInOrder(tasks: readonly Task[], limits: LoopLimits): Promise<readonly RecordOutcome[]> {
-  const slots = new Slots(limits.concurrency)
-  const lastIn = new Map<string, Promise<RecordOutcome>>()
-  const verdicts = tasks.map((task) => {
-    const ahead = task.orderKeys.map((orderKey) => lastIn.get(orderKey))
-    const verdict = follow(ahead, task, { slots, mayStart: limits.mayStart })
-    for (const orderKey of task.orderKeys) lastIn.set(orderKey, verdict)
-    return verdict
-  })
-  return Promise.all(verdicts)
-}
-
-interface Limits {
-  readonly slots: Slots
-  readonly mayStart: () => boolean
-}
-
-/** A waiting record holds no slot, and waits for earlier records only: so there is no circle of waiting. */
-async function follow(ahead: readonly (Promise<RecordOutcome> | undefined)[], task: Task, way: Limits): Promise<RecordOutcome> {
-  for (const earlier of await Promise.all(ahead)) {
-    if (earlier && earlier.as !== 'done') return { as: 'behind-failure' }
+/**
+ * The one loop over records, whatever queue or stream they come from. Never rejects; the verdicts are in the order of the tasks.
+ *
+ * A free place goes to the earliest record that is ready: a stream goes on from the first one that has not run, whatever has run behind it.
+ */
+export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Promise<readonly RecordOutcome[]> {
+  const verdicts: RecordOutcome[] = new Array(tasks.length)
+  const waiting = new Set(inLanes(tasks))
+  let running = 0
+  let wake = (): void => undefined
+  const start = async ({ task, index }: Placed): Promise<void> => {
+    running++
+    verdicts[index] = await outcomeOf(task, limits)
+    running--
+    wake()
   }
-  await way.slots.take()
+  for (;;) {
+    for (const next of waiting) {
+      if (running === limits.concurrency) break
+      if (next.ahead.some((index) => verdicts[index] === undefined)) continue
+      waiting.delete(next)
+      if (next.ahead.every((index) => verdicts[index]?.as === 'done')) void start(next)
+      else verdicts[next.index] = { as: 'behind-failure' }
+    }
+    // A record waits for earlier ones only, so none is left.
+    if (running === 0) return verdicts
+    await new Promise<void>((resolve) => {
+      wake = resolve
+    })
+  }
+}
+
+interface Placed {
+  readonly task: Task
+  readonly index: number
+  /** The last record before it with each of its order keys. */
+  readonly ahead: readonly number[]
+}
+
+function inLanes(tasks: readonly Task[]): readonly Placed[] {
+  const lastIn = new Map<string, number>()
+  return tasks.map((task, index) => {
+    const ahead = task.orderKeys.flatMap((orderKey) => lastIn.get(orderKey) ?? [])
+    for (const orderKey of task.orderKeys) lastIn.set(orderKey, index)
+    return { task, index, ahead }
+  })
+}
+
+async function outcomeOf(task: Task, { mayStart }: LoopLimits): Promise<RecordOutcome> {
   try {
-    if (!way.mayStart()) return { as: 'out-of-time' }
-    await task.run(way.mayStart)
+    if (!mayStart()) return { as: 'out-of-time' }
+    await task.run(mayStart)
     return { as: 'done' }
   } catch (error) {
     return error instanceof OutOfTime ? { as: 'out-of-time' } : { as: 'failed', error }
-  } finally {
-    way.slots.give()
-  }
-}
-
-/** So many at once, first come, first served. */
-class Slots {
-  #free: number
-  readonly #waiting: (() => void)[] = []
-
-  constructor(count: number) {
-    this.#free = count
-  }
-
-  async take(): Promise<void> {
-    if (this.#free > 0) this.#free--
-    else await new Promise<void>((resolve) => this.#waiting.push(resolve))
-  }
-
-  give(): void {
-    const next = this.#waiting.shift()
-    if (next) next()
-    else this.#free++
   }
 }
