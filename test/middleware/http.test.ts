@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { setImmediate } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import middy from '@middy/core'
-import { currentOperation, makeLocked, withLock } from 'alonce'
+import { currentOperation, makeLocked, withIdempotency, withLock } from 'alonce'
 import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import type { APIGatewayProxyEventV2 } from 'aws-lambda'
@@ -87,7 +87,7 @@ describe('streams are refused, and what they were for does not happen again', ()
 })
 
 describe('Lambda', () => {
-  // The last is of a mapping template: all its paths would read alike.
+  // The last three are of a mapping template, or of a parser that drops the path: all paths would read alike.
   test.each([
     [undefined],
     [null],
@@ -96,6 +96,8 @@ describe('Lambda', () => {
     [{ Records: [] }],
     [{ httpMethod: 1 }],
     [{ httpMethod: 'POST', path: { id: 1 } }],
+    [{ httpMethod: 'POST' }],
+    [{ requestContext: { http: { method: 'POST' } } }],
   ])('an event that is no HTTP request is refused: %j', async (event) => {
     const handler = httpIdempotency(async (_event: unknown) => expect.unreachable(), options())
     await expect(handler(event, context)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'event' })
@@ -826,4 +828,13 @@ test('body.toString() in a fingerprint is the text behind fetch too, as on Lambd
   const post = (body: string) =>
     pay(new Request('http://shop/pay', { method: 'POST', headers: { 'idempotency-key': 'k1' }, body }))
   expect([(await post('cents=1250')).status, (await post('cents=99000')).status]).toEqual([200, 422])
+})
+
+test('a response that a script has recorded, as after a restore, is replayed by a handler for fetch', async () => {
+  const own = { store: memoryStore(), operation: 'pay', fingerprintVersion: 1 }
+  const recorded = { statusCode: 201, headers: { 'content-type': 'application/json' }, body: '{"id":1}' }
+  await withIdempotency({ ...own, key: 'k' }, () => recorded)
+  const handler = fetchIdempotency(async () => expect.unreachable(), own)
+  const answer = await handler(new Request('http://shop/pay', { method: 'POST', headers: { 'idempotency-key': '"k"' } }))
+  expect([answer.status, answer.headers.get('content-type'), await answer.json()]).toEqual([201, 'application/json', { id: 1 }])
 })

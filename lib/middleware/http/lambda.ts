@@ -201,13 +201,13 @@ interface HttpEvent {
 
 /** @throws AlonceError `CONFIG_INVALID` when it is no HTTP event */
 function formOf(event: unknown): EventForm {
-  const { httpMethod, path, multiValueHeaders, requestContext } = (event ?? {}) as HttpEvent
-  if (typeof requestContext?.http?.method === 'string') return 'http'
-  // A mapping template may make an object of the path, which would read like any other.
-  if (typeof httpMethod === 'string' && Object(path) !== path)
+  const { httpMethod, path, rawPath, multiValueHeaders, requestContext } = (event ?? {}) as HttpEvent
+  // A parser may drop the path, and a mapping template make an object of it: then all paths would read alike.
+  if (typeof requestContext?.http?.method === 'string' && typeof (rawPath ?? requestContext.http.path) === 'string') return 'http'
+  if (typeof requestContext?.http?.method !== 'string' && typeof httpMethod === 'string' && typeof path === 'string')
     return requestContext?.elb ? (multiValueHeaders ? 'alb-multi' : 'alb') : 'rest'
   const message =
-    'The event is none of API Gateway, a Function URL or a load balancer: httpIdempotency reads the key from an HTTP request. Use makeIdempotent for other events.'
+    'The event is none of a proxy integration of API Gateway, a Function URL or a load balancer. httpIdempotency needs its method, path, query, headers and body: let no parser drop them. Use makeIdempotent for other events.'
   throw new AlonceError('CONFIG_INVALID', message, { option: 'event' })
 }
 

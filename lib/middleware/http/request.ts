@@ -29,7 +29,7 @@ export const asked = (request: HttpRequest, original: unknown, header: string): 
 /** Decoding makes one character of all bytes that are no UTF-8: then the text itself counts too. */
 export function parsedQuery(text: string): HttpRequest['query'] {
   const pairs = [...new URLSearchParams(text)]
-  return pairs.some((pair) => pair.join().includes('\ufffd')) ? [...pairs, ['', text]] : pairs
+  return pairs.some((pair) => pair[0].includes('\ufffd') || pair[1].includes('\ufffd')) ? [...pairs, ['', text]] : pairs
 }
 
 /** Parameters of one name keep their order; otherwise it says nothing. */
