@@ -3,12 +3,15 @@ import { createRequire } from 'node:module'
 import { homedir, hostname, userInfo } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { createInterface } from 'node:readline/promises'
+import { isatty } from 'node:tty'
 import { readable } from '../check.ts'
 import { type CliHost, STATUS } from './host.ts'
 import { alonce } from './program.ts'
 
 /** The command `alonce`. Only this file of the library uses the process's environment, streams and signals. */
-const { stdin, stdout, stderr } = process
+const { stdout, stderr } = process
+// Node has just made their pipes non-blocking, for all who share them: the job of another run would fail with EAGAIN.
+if (process.argv.includes('run')) for (const stream of [stdout, stderr]) Object(stream)._handle?.setBlocking?.(true)
 const manifest = createRequire(import.meta.url)('alonce/package.json') as { version: string }
 /** A relative one does not count (XDG Base Directory Specification): each working folder would have locks of its own. */
 const stateHome = process.env['XDG_STATE_HOME'] ?? ''
@@ -22,7 +25,7 @@ const host: CliHost = {
     process.exit(STATUS.failed)
   }),
   err: output(stderr, () => undefined),
-  ask: stdin.isTTY && stderr.isTTY ? ask : undefined,
+  ask: isatty(0) && stderr.isTTY ? ask : undefined,
   // The user of a container may have no name, and no home.
   user: `${readable(() => userInfo().username) ?? 'unknown'}@${hostname()}`,
   label: `${hostname()} pid ${process.pid}`,
@@ -49,7 +52,7 @@ function output(stream: NodeJS.WriteStream, onClosed: (error: NodeJS.ErrnoExcept
 }
 
 async function ask(question: string): Promise<string> {
-  using lines = createInterface({ input: stdin, output: stderr })
+  using lines = createInterface({ input: process.stdin, output: stderr })
   return await lines.question(question)
 }
 

@@ -101,7 +101,16 @@ export class Child {
     const pid = this.#process?.pid
     if (pid === undefined) return false
     const groups = new Set([pid, ...membersOf(pid).map(({ group }) => group)])
-    return [...groups].map((group) => readable(() => process.kill(WINDOWS ? group : -group, signal))).includes(true)
+    return [...groups].map((group) => signalGroup(group, signal)).includes(true)
+  }
+}
+
+/** @returns whether it has a process. One of another user takes no signal, and /proc may hide it. */
+function signalGroup(group: number, signal: NodeJS.Signals | 0): boolean {
+  try {
+    return process.kill(WINDOWS ? group : -group, signal)
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EPERM'
   }
 }
 

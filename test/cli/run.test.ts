@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { constants, readFileSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import { describe, expect, test } from 'vitest'
 import { withoutEchoes } from '../../lib/cli/run.ts'
@@ -252,6 +253,21 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect((await running.ended()).status).toBe(0)
     expect((await stateOf(cli))?.holder).toBeUndefined()
   })
+
+  // Its flags are in /proc.
+  test.skipIf(process.platform !== 'linux')(
+    'a run that waits leaves its output blocking: a job that shares it would fail with EAGAIN',
+    async () => {
+      const cli = await newCli()
+      await cli.write(JOB, heldFor(HOUR))
+      const waiting = cli.start('run', 'job', '--wait', '1h', '--fair', '--', 'true')
+      await until(async () => (await stateOf(cli))?.queue?.length === 1)
+      const flagsOf = (fd: number) => /flags:\s+(\d+)/.exec(readFileSync(`/proc/${waiting.child.pid}/fdinfo/${fd}`, 'utf8'))?.[1]
+      expect([1, 2].map((fd) => Number(`0o${flagsOf(fd)}`) & constants.O_NONBLOCK)).toEqual([0, 0])
+      waiting.signal('SIGTERM')
+      await waiting.ended()
+    },
+  )
 
   test('L12 when it is killed, the command is stopped, and the lock is free after its lease', async () => {
     const cli = await newCli()
