@@ -1,3 +1,4 @@
+import { AlonceError, isAlonceError } from '../errors.ts'
 import type { DatabaseAddress, QuorumAddress } from './address.ts'
 import { notInstalled, withIoredis, withNodeRedis, withPg, withPostgres } from './clients.ts'
 import type { PostgresClient } from './postgres/store.ts'
@@ -62,7 +63,12 @@ async function openQuorum(
   options: RowStoreOptions,
 ): Promise<Database> {
   const { quorumRows, quorumStore } = await import('./quorum/store.ts')
-  const members = await Promise.all(addresses.map((address) => openDatabase(address, options)))
+  const { EMPTIED } = await import('./quorum/hear.ts')
+  const members = await Promise.all(addresses.map((address) => openDatabase(address, options))).catch((cause: unknown) => {
+    // Who only makes the folder of a lost file gets an empty member.
+    if (!isAlonceError(cause) || cause.option !== 'path') throw cause
+    throw new AlonceError(cause.code, `${cause.message} ${EMPTIED}`, { option: 'path', cause })
+  })
   const all = members.map(({ rows }) => rows)
   const { requestTimeoutMs, runtime } = options
   const close = async (): Promise<void> => {

@@ -1,8 +1,8 @@
 import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
-import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { Redis } from 'ioredis'
 import pg from 'pg'
@@ -355,6 +355,24 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(url)).toMatchObject({ 'member-3.postgres.table': { severity: 'error', remedy: told } })
     const { err } = await type({}, 'get', 'job', '--store', `quorum: ${sqlite.url()} redis://127.0.0.1:1 ${emptied}`)
     expect(err).toEqual(told)
+  })
+
+  test('O14 a member of SQLite that has lost its folder is told of, and a file of text in its place keeps it stopped', async () => {
+    const lost = join(folder, name(), 'q.db')
+    const url = `quorum: ${STORES.sqlite.url()} ${STORES.sqlite.url()} sqlite:${lost}`
+    const { err } = await type({}, 'get', 'job', '--store', url)
+    expect(err).toContain('lost its data')
+    mkdirSync(dirname(lost))
+    writeFileSync(lost, 'stopped\n')
+    expect((await type({}, 'run', 'job', '--store', url, '--', 'true')).status).toBe(0)
+    expect(await wrongWith(url)).toMatchObject({ 'quorum.majority': { found: '2 of 3 members answer' } })
+    expect(readFileSync(lost, 'utf8')).toBe('stopped\n')
+  })
+
+  test.skipIf(serverMissing('redis'))('Redis: a memory that is full', async () => {
+    const redis = await startRedis(['--maxmemory', '1'])
+    onTestFinished(() => redis.stop())
+    expect(await wrongWith(redis.url)).toMatchObject({ 'redis.maxmemory': { severity: 'error' } })
   })
 
   test.skipIf(serverMissing('postgres'))(

@@ -8,7 +8,8 @@ export async function redisFindings({ client }: Extract<Database, { readonly kin
     client.sendCommand(['CONFIG', 'GET', name]).then(settingIn, () => undefined)
   const fsync = await setting('appendfsync')
   const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
-  return (await setting('replica-read-only')) === 'no' ? [...all, writableReplica(info)] : all
+  if ((await setting('replica-read-only')) === 'no') all.push(writableReplica(info))
+  return [...all, ...fullMemory(info)]
 }
 
 type Info = ReadonlyMap<string, string>
@@ -85,6 +86,14 @@ function eviction(info: Info): Finding {
     found: `"${policy}": ${isBounded ? 'when' : 'if it gets a maxmemory, and'} the memory is full, locks and results are forgotten`,
     remedy: forGood(info, 'CONFIG SET maxmemory-policy noeviction'),
   }
+}
+
+/** A little below the limit too: results are refused before it is reached. */
+function fullMemory(info: Info): readonly Finding[] {
+  const [used, most] = [Number(info.get('used_memory')), Number(info.get('maxmemory'))]
+  if (!(most > 0 && used >= 0.9 * most)) return []
+  const found = `${Math.floor((100 * used) / most)} % of maxmemory is in use: a full Redis takes no calls, and no results`
+  return [{ check: 'redis.maxmemory', severity: used >= most ? 'error' : 'warning', found, remedy: 'Raise maxmemory.' }]
 }
 
 const writableReplica = (info: Info): Finding => ({
