@@ -188,7 +188,9 @@ async function send(session: Session, { store }: Backend, command: ReturnType<In
     return (await store.execute(command)).outcome
   } catch (error) {
     if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied !== false)
-      session.note(`It may have been applied. Repeat it only with --fence ${command.fence}, or it may hit what has begun since.`)
+      session.note(
+        `It may have been applied, or may be later, whatever alonce get shows: count on that. Repeat it only with --fence ${command.fence}, or it may hit what has begun since.`,
+      )
     throw error
   }
 }

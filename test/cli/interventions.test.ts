@@ -288,6 +288,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
     cli.env['AWS_ENDPOINT_URL_DYNAMODB'] = line.endpoint
     const { err } = await cli.run('forget', key, '--completed', '--reason', 'x', '--yes').finally(line.close)
     expect(err).toContain(`--fence ${FENCE}`)
+    expect(err).toContain('or may be later')
   })
 
   test('accepts the hashed key that ls shows, and refuses locks', async () => {

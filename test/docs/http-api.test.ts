@@ -19,7 +19,7 @@ async function balancer(listener: RequestListener): Promise<string> {
 
 const exampleIn = (language: string): string => new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, 'ms').exec(page)?.[1] ?? ''
 
-const hurried = (example: string): string => example.replace('sleep(0.5)', 'sleep(0)')
+const hurried = (example: string): string => example.replaceAll(/sleep\([\d.]+\)/g, 'sleep(0)')
 
 async function outputOf(example: string, program: string, given?: string): Promise<string> {
   const address = given ?? (await embedded()).address
@@ -81,6 +81,18 @@ test('the example in Python keeps its result though a limiter refuses it for rou
     passOn(asked, response, address)
   })
   expect(await outputOf(hurried(exampleIn('python')), 'python3', front)).toMatch(/^charged\n(.*1250 cents.*\n){2}$/)
+})
+
+test('the example in Python pauses between its rounds: a gateway’s refusal may read like one of Alonce', async () => {
+  const { address } = await embedded()
+  const front = await balancer((asked, response) => {
+    if (!asked.url?.endsWith('/complete')) return passOn(asked, response, address)
+    response.writeHead(403).end('{"status":"error","message":"Rate limit exceeded"}')
+  })
+  const printed = await outputOf(exampleIn('python').replaceAll('time.sleep(', 'print("pause", '), 'python3', front).catch(
+    ({ stdout }) => stdout,
+  )
+  expect(printed).toMatch(/^charged\n(pause 1\n){20}Charged, but not stored/)
 })
 
 test('the example in Python renews its lease before each round of its result, which may take long', async () => {
