@@ -70,15 +70,23 @@ class LastTime {
   }
 }
 
-/** Few, because a row has the whole result, which may be large. */
+/** Few, because a row has the whole result, which may be large. After a page that fails, a tenth. */
 const PAGE_ROWS = 100
 
 async function* pagesOf(rows: Rows, clock: LastTime, query: Omit<ListQuery, 'completed'>): AsyncGenerator<ListedRows> {
-  if (!rows.list) throw new UsageError(`${rows.name} can't list its records.`)
+  const list = rows.list?.bind(rows)
+  if (!list) throw new UsageError(`${rows.name} can't list its records.`)
   let { from } = query
   let left = query.scanLimit
+  let most = PAGE_ROWS
+  const next = (): Promise<ListedRows> =>
+    list({ prefix: query.prefix, from, most: Math.min(most, left) }).catch((error: unknown) => {
+      if (most === 1 || !isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
+      most = Math.ceil(most / 10)
+      return next()
+    })
   do {
-    const page = clock.seen(await rows.list({ prefix: query.prefix, from, most: Math.min(PAGE_ROWS, left) }))
+    const page = clock.seen(await next())
     yield page
     left -= page.scanned
     from = page.next
