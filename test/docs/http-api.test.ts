@@ -46,7 +46,14 @@ test('the example in Python charges once', async () => {
 
 test('the example with curl does not take a balancer’s redirect for the lock', async () => {
   const address = await balancer((_, response) => response.writeHead(308, { location: 'https://alonce.test/' }).end())
-  expect(await outputOf(exampleIn('sh'), 'sh', address)).toBe('')
+  await expect(outputOf(exampleIn('sh'), 'sh', address)).rejects.toMatchObject({ code: 1, stdout: '' })
+})
+
+test('nor does it wait long for an answer: the lease would be running', async () => {
+  const address = await balancer(() => undefined)
+  const impatient = exampleIn('sh').replaceAll('-m 5 ', '-m 0.1 ')
+  expect(impatient).not.toBe(exampleIn('sh'))
+  await expect(outputOf(impatient, 'sh', address)).rejects.toMatchObject({ code: 1, stdout: '' })
 })
 
 test('also if its result holds a Decimal', async () => {
