@@ -4,14 +4,11 @@ import { acquireLock, makeIdempotent } from '../../lib/index.ts'
 import { crashedIn } from '../../lib/records/operation-rules.ts'
 import type { OnceRecord, RecordKey } from '../../lib/records/record.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
-import { unanswered } from '../../lib/stores/rows/rows.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 
 /** What the command line does on any database with rows, on the smallest one. */
-function opened(rows = new MemoryRows(Date.now)): {
-  readonly rows: MemoryRows
-  readonly backend: ReturnType<typeof rowsBackend>
-} {
+function opened(): { readonly rows: MemoryRows; readonly backend: ReturnType<typeof rowsBackend> } {
+  const rows = new MemoryRows(Date.now)
   const diagnose = async () => []
   return { rows, backend: rowsBackend({ store: rowStore(rows), rows, name: 'memory', diagnose, close: async () => undefined }) }
 }
@@ -32,17 +29,6 @@ test('lists every record once, page by page', async () => {
   expect(pages.length).toBeGreaterThan(2)
   expect(pages.flatMap(({ entries }) => entries.map(({ key }) => key)).sort()).toEqual(names.map((name) => `lock/${name}`).sort())
   expect(pages.at(-1)?.next).toBeUndefined()
-})
-
-test.each([10, 1])('takes smaller pages where only %i rows come in time, and gives up where none does', async (inTime) => {
-  const rows = new MemoryRows(Date.now)
-  const [list, late] = [rows.list.bind(rows), unanswered('rows', new Error('Query read timeout'), false)]
-  const slow = vi.spyOn(rows, 'list').mockImplementation((query) => (query.most > inTime ? Promise.reject(late) : list(query)))
-  const { backend } = opened(rows)
-  for (let index = 0; index < 23; index++) await acquireLock({ store: backend.store, key: `job-${index}` })
-  expect((await pagesOf(backend.list(ALL))).flatMap(({ entries }) => entries)).toHaveLength(23)
-  slow.mockRejectedValue(late)
-  await expect(pagesOf(backend.list(ALL))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
 })
 
 test('a list continues behind any of its entries', async () => {

@@ -70,23 +70,15 @@ class LastTime {
   }
 }
 
-/** Few, because a row has the whole result, which may be large. After a page that fails, a tenth. */
+/** Few, because a row has the whole result, which may be large. */
 const PAGE_ROWS = 100
 
 async function* pagesOf(rows: Rows, clock: LastTime, query: Omit<ListQuery, 'completed'>): AsyncGenerator<ListedRows> {
-  const list = rows.list?.bind(rows)
-  if (!list) throw new UsageError(`${rows.name} can't list its records.`)
+  if (!rows.list) throw new UsageError(`${rows.name} can't list its records.`)
   let { from } = query
   let left = query.scanLimit
-  let most = PAGE_ROWS
-  const next = (): Promise<ListedRows> =>
-    list({ prefix: query.prefix, from, most: Math.min(most, left) }).catch((error: unknown) => {
-      if (most === 1 || !isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
-      most = Math.ceil(most / 10)
-      return next()
-    })
   do {
-    const page = clock.seen(await next())
+    const page = clock.seen(await rows.list({ prefix: query.prefix, from, most: Math.min(PAGE_ROWS, left) }))
     yield page
     left -= page.scanned
     from = page.next
