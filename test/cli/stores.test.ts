@@ -369,6 +369,18 @@ describe('doctor finds what is wrong', () => {
     expect(readFileSync(lost, 'utf8')).toBe('stopped\n')
   })
 
+  test('SQLite: a file that is damaged where the first request does not read', async () => {
+    const url = STORES.sqlite.url()
+    const path = url.slice('sqlite:'.length)
+    await type({}, 'run', 'job', '--store', url, '--', 'true')
+    const file = new DatabaseSync(path)
+    file.exec('CREATE TABLE other AS SELECT zeroblob(20000); PRAGMA wal_checkpoint(TRUNCATE)')
+    file.close()
+    const bytes = readFileSync(path)
+    writeFileSync(path, bytes.fill(0xff, bytes.length - 3 * 4096))
+    expect(await wrongWith(url)).toMatchObject({ 'sqlite.integrity': { severity: 'error' } })
+  })
+
   test.skipIf(serverMissing('redis'))('Redis: a memory that is full', async () => {
     const redis = await startRedis(['--maxmemory', '1'])
     onTestFinished(() => redis.stop())

@@ -75,26 +75,33 @@ async function findingsOf(database: Exclude<Database, { readonly kind: 'quorum' 
   if (database.kind === 'redis') return redisFindings(database)
   // The first request of all makes the table, and sets the journal mode.
   await database.rows.load(PROBE)
-  return [journalFinding(database.path), await placeFinding(nameIn(database.path))]
+  return [journalFinding(database.path), ...damageIn(database.path), await placeFinding(nameIn(database.path))]
+}
+
+function pragma(path: string, name: string): string {
+  const { DatabaseSync } = process.getBuiltinModule('node:sqlite')
+  const file = new DatabaseSync(path, { readOnly: true })
+  try {
+    return String(Object.values(file.prepare(`PRAGMA ${name}`).get() ?? {})[0])
+  } finally {
+    file.close()
+  }
 }
 
 function journalFinding(path: string): Finding {
   const check = 'sqlite.journal'
-  const { DatabaseSync } = process.getBuiltinModule('node:sqlite')
-  const file = new DatabaseSync(path, { readOnly: true })
-  try {
-    const mode = String(Object.values(file.prepare('PRAGMA journal_mode').get() ?? {})[0])
-    if (mode === 'wal') return { check, severity: 'ok', found: 'WAL: readers and a writer do not wait for each other' }
-    const remedy = 'Another program has changed it. Stop it, then run: alonce ls'
-    return {
-      check,
-      severity: 'warning',
-      found: `the journal mode is "${mode}", not "wal": processes wait for each other`,
-      remedy,
-    }
-  } finally {
-    file.close()
-  }
+  const mode = pragma(path, 'journal_mode')
+  if (mode === 'wal') return { check, severity: 'ok', found: 'WAL: readers and a writer do not wait for each other' }
+  const remedy = 'Another program has changed it. Stop it, then run: alonce ls'
+  return { check, severity: 'warning', found: `the journal mode is "${mode}", not "wal": processes wait for each other`, remedy }
+}
+
+/** Reads the whole file. */
+function damageIn(path: string): readonly Finding[] {
+  if (pragma(path, 'quick_check(1)') === 'ok') return []
+  const remedy =
+    'Stop all processes, and restore a backup as the guide to SQLite says. For a member of a quorum, follow that guide.'
+  return [{ check: 'sqlite.integrity', severity: 'error', found: 'the file is damaged', remedy }]
 }
 
 /** `f_type` of statfs(2). */
