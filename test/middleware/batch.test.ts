@@ -173,6 +173,19 @@ describe('failures are told', () => {
   })
 })
 
+test('I31 messages of one group run in order also if a parser has dropped what tells a FIFO queue', async () => {
+  const handler = idempotentBatch(({ messageId }) => (messageId === 'm1' ? Promise.reject(new Error('no stock')) : undefined), {
+    ...once(),
+    key: ({ messageId }) => messageId,
+  })
+  const Records = ['a', 'a', 'b'].map((MessageGroupId, at) => ({
+    messageId: `m${at + 1}`,
+    body: '',
+    attributes: { MessageGroupId },
+  }))
+  expect(identifiers(await handler({ Records } as never, context))).toEqual(['m1', 'm2'])
+})
+
 describe('streams', () => {
   const kinesis = (sequenceNumber: string, partitionKey: string) =>
     ({ eventID: sequenceNumber, kinesis: { sequenceNumber, partitionKey, data: '' } }) as KinesisStreamRecord

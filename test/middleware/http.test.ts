@@ -838,3 +838,12 @@ test('a response that a script has recorded, as after a restore, is replayed by 
   const answer = await handler(new Request('http://shop/pay', { method: 'POST', headers: { 'idempotency-key': '"k"' } }))
   expect([answer.status, answer.headers.get('content-type'), await answer.json()]).toEqual([201, 'application/json', { id: 1 }])
 })
+
+test('in format 2.0, the query counts also if a parser has kept only its parameters', async () => {
+  const handler = httpIdempotency(async (_event: object) => ({ statusCode: 201 }), options())
+  const capture = (order: string) =>
+    handler({ ...httpEvent(sent), rawQueryString: undefined, queryStringParameters: { order } }, context)
+  expect([await capture('1'), await capture('1'), await capture('2')].map(({ statusCode }) => statusCode)).toEqual([
+    201, 201, 422,
+  ])
+})

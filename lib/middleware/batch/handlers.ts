@@ -55,10 +55,11 @@ const sqs: Source<SqsRecord> = {
   name: 'aws:sqs',
   identifier: ({ messageId }) => messageId,
   // Messages of a standard queue may have a group as well (fair queues), and no order: only FIFO numbers them.
-  group: ({ attributes, eventSourceARN }) =>
-    eventSourceARN?.endsWith('.fifo') || attributes?.SequenceNumber !== undefined
-      ? (attributes?.MessageGroupId ?? '')
-      : undefined,
+  group: ({ attributes, eventSourceARN }) => {
+    if (eventSourceARN?.endsWith('.fifo') || attributes?.SequenceNumber !== undefined) return attributes?.MessageGroupId ?? ''
+    // A parser may have dropped both.
+    return eventSourceARN === undefined ? attributes?.MessageGroupId : undefined
+  },
   isRetry: ({ attributes }) => Number(attributes?.ApproximateReceiveCount) > 1,
 }
 
