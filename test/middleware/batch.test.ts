@@ -7,6 +7,7 @@ import type { DynamoDBRecord, KinesisStreamRecord } from 'aws-lambda'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { type RecordOutcome, runInOrder } from '../../lib/middleware/batch/runner.ts'
 import { message, orderOf } from '../scenarios/batch/stage.ts'
+import { World } from '../support/world.ts'
 
 const context = { getRemainingTimeInMillis: () => 60_000 }
 const once = (store: Store = memoryStore()) => ({ store, operation: 'ship', onRecordFailure: () => undefined })
@@ -210,6 +211,26 @@ describe('streams', () => {
     ran.length = 0
     expect(identifiers(await handler({ Records: records.slice(1) }, context))).toEqual([])
     expect(ran.sort()).toEqual(['102', '103', '104'])
+  })
+
+  test('telling of thousands that were not started does not use up the invocation: its whole batch would come again', async () => {
+    const world = new World()
+    const runtime = world.client()
+    let [spentMs, told] = [0, 0]
+    const clock = { ...runtime.clock, monotonic: () => spentMs, wall: () => spentMs }
+    const handler = idempotentKinesisBatch(() => undefined, {
+      ...once(memoryStore({ runtime: { ...runtime, clock } })),
+      key: (record: KinesisStreamRecord) => record.eventID,
+      minRemainingMs: 5000,
+      onRecordFailure: () => {
+        spentMs++
+        told++
+      },
+    })
+    const Records = Array.from({ length: 9000 }, (_, index) => kinesis(String(index), String(index)))
+    expect(identifiers(await handler({ Records }, { getRemainingTimeInMillis: () => 5000 }))).toEqual(['0'])
+    expect(told).toBeGreaterThan(1000)
+    expect(spentMs).toBeLessThan(2500)
   })
 
   test('records whose keys a parser has dropped all run in order: they may be of one item', async () => {

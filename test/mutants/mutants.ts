@@ -592,8 +592,8 @@ const bugs = {
   'middleware/batch/runner.ts': [
     {
       name: 'a message group continues after its first failure',
-      find: "verdicts[index]?.as === 'done'",
-      replace: "verdicts[index]?.as !== 'out-of-time'",
+      find: "verdicts[earlier]?.as === 'done'",
+      replace: "verdicts[earlier]?.as !== 'out-of-time'",
     },
     {
       name: 'duplicates in one batch run at once',
@@ -602,8 +602,8 @@ const bugs = {
     },
     {
       name: 'a batch starts messages when its time is up',
-      find: 'limit.workLeftMs(readClock(clock)) > minRemainingMs',
-      replace: 'limit.workLeftMs(readClock(clock)) > 0 - minRemainingMs',
+      find: '=> leftMs() > minRemainingMs',
+      replace: '=> leftMs() > 0 - minRemainingMs',
     },
     {
       name: 'a redelivered message is not read first',

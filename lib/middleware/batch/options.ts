@@ -15,7 +15,10 @@ export interface BatchOptions<R> extends Omit<IdempotencyOptions<[record: R]>, '
    * well below the function's timeout. Default: 1000.
    */
   readonly minRemainingMs?: number | undefined
-  /** Told of each record that is returned as failed. Default: a line of JSON on the console, with the error's name and message. */
+  /**
+   * Told of each record that is returned as failed; beyond the first hundred, of one that was not started only while half of
+   * `minRemainingMs` is left. Default: a line of JSON on the console, with the error's name and message.
+   */
   readonly onRecordFailure?: ((failure: RecordFailure<R>) => unknown) | undefined
 }
 

@@ -35,6 +35,8 @@ export interface Batch<R, C extends LambdaContext> {
   readonly handler: RecordHandler<R, C>
 }
 
+const ALWAYS_TOLD = 100
+
 /** Runs each record of the event, and resolves to those that failed, in the order of the batch. */
 export async function runBatch<R, C extends LambdaContext>(
   batch: Batch<R, C>,
@@ -46,7 +48,8 @@ export async function runBatch<R, C extends LambdaContext>(
   const { plan, concurrency, minRemainingMs } = batch.settings
   const { clock } = plan.store.runtime
   const limit = TimeLimit.ofInvocation(findContext([context]), readClock(clock))
-  const mayStart = (): boolean => limit.workLeftMs(readClock(clock)) > minRemainingMs
+  const leftMs = (): number => limit.workLeftMs(readClock(clock))
+  const mayStart = (): boolean => leftMs() > minRemainingMs
   // Before any handler runs, which may change its record.
   const identifiers = records.map((record) => identifierOf(batch.source, record))
   const call = { context, around: leasesAround(context) }
@@ -57,7 +60,10 @@ export async function runBatch<R, C extends LambdaContext>(
     const { as: reason, ...error } = verdict
     return [{ record: records[index] as R, itemIdentifier: identifiers[index] ?? '', reason, ...error }]
   })
-  for (const failure of failures) tell(batch.settings, failure)
+  for (const [at, failure] of failures.entries()) {
+    // Thousands that were not started could use up the invocation, and then its whole batch comes again.
+    if (at < ALWAYS_TOLD || failure.reason === 'failed' || 2 * leftMs() > minRemainingMs) tell(batch.settings, failure)
+  }
   return failures
 }
 
@@ -208,45 +214,50 @@ export interface LoopLimits {
  */
 export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Promise<readonly RecordOutcome[]> {
   const verdicts: RecordOutcome[] = new Array(tasks.length)
-  const waiting = new Set(inLanes(tasks))
+  const lanes = lanesOf(tasks)
+  /** For how many records each one waits. -1: it has started. */
+  const waitsFor = lanes.map(({ ahead }) => ahead.length)
   let running = 0
   let wake = (): void => undefined
-  const start = async ({ task, index }: Placed): Promise<void> => {
+  const start = async (index: number): Promise<void> => {
+    const { task, ahead, behind } = lanes[index] as Lanes
     running++
-    verdicts[index] = await outcomeOf(task, limits)
+    waitsFor[index] = -1
+    const mayRun = ahead.every((earlier) => verdicts[earlier]?.as === 'done')
+    verdicts[index] = mayRun ? await outcomeOf(task, limits) : { as: 'behind-failure' }
+    for (const later of behind) (waitsFor[later] as number)--
     running--
     wake()
   }
   for (;;) {
-    for (const next of waiting) {
-      if (running === limits.concurrency) break
-      if (next.ahead.some((index) => verdicts[index] === undefined)) continue
-      waiting.delete(next)
-      if (next.ahead.every((index) => verdicts[index]?.as === 'done')) void start(next)
-      else verdicts[next.index] = { as: 'behind-failure' }
-    }
+    const ready = running < limits.concurrency ? waitsFor.indexOf(0) : -1
+    if (ready >= 0) void start(ready)
     // A record waits for earlier ones only, so none is left.
-    if (running === 0) return verdicts
-    await new Promise<void>((resolve) => {
-      wake = resolve
-    })
+    else if (running === 0) return verdicts
+    else
+      await new Promise<void>((resolve) => {
+        wake = resolve
+      })
   }
 }
 
-interface Placed {
+/** A record, and the indexes of its neighbours with each of its order keys. */
+interface Lanes {
   readonly task: Task
-  readonly index: number
-  /** The last record before it with each of its order keys. */
   readonly ahead: readonly number[]
+  readonly behind: number[]
 }
 
-function inLanes(tasks: readonly Task[]): readonly Placed[] {
+function lanesOf(tasks: readonly Task[]): readonly Lanes[] {
+  const all: Lanes[] = []
   const lastIn = new Map<string, number>()
-  return tasks.map((task, index) => {
+  for (const [index, task] of tasks.entries()) {
     const ahead = task.orderKeys.flatMap((orderKey) => lastIn.get(orderKey) ?? [])
+    for (const earlier of ahead) all[earlier]?.behind.push(index)
     for (const orderKey of task.orderKeys) lastIn.set(orderKey, index)
-    return { task, index, ahead }
-  })
+    all.push({ task, ahead, behind: [] })
+  }
+  return all
 }
 
 async function outcomeOf(task: Task, { mayStart }: LoopLimits): Promise<RecordOutcome> {
