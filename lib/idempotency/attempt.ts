@@ -37,6 +37,8 @@ export class Attempt {
   readonly handle: Operation
   /** It may have had its effect: under a hold, only a result ends it now. */
   isInDoubt = false
+  /** Its result has not been seen to reach the store: another attempt may run. */
+  isUnstored = false
   #checkpoints: Checkpoints | undefined
   #ended = false
   #isStopped = false
@@ -162,6 +164,7 @@ export class Attempt {
     // Only now: the time that encoding takes is not the store's.
     const timing = this.claim.startTiming()
     const outcome = typeof result === 'string' ? await this.#unstorable(result, timing) : await this.#store(result, timing)
+    this.isUnstored = outcome === 'failed' || outcome === 'uncertain'
     if (outcome === 'uncertain' && !(await this.#wasReplaced())) return value
     return outcome === 'lost' || outcome === 'uncertain' ? this.#successorsOutcome() : value
   }

@@ -617,8 +617,8 @@ const bugs = {
     },
     {
       name: 'a failed record without an identifier counts as done',
-      find: "if (verdict.as === 'done') return []",
-      replace: "if (verdict.as === 'done' || !source.identifier(record ?? ({} as R))) return []",
+      find: "verdict.as === 'unstored') return []",
+      replace: "verdict.as === 'unstored' || !source.identifier(record ?? ({} as R))) return []",
     },
   ],
   'middleware/batch/handlers.ts': [

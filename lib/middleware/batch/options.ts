@@ -27,7 +27,7 @@ export interface RecordFailure<R> {
   /** As it is returned to Lambda. */
   readonly itemIdentifier: string
   /**
-   * `failed`: see `error`. `behind-failure`: an earlier record of its group or key has failed. `out-of-time`: the invocation is
+   * `failed`: see `error`. `behind-failure`: an earlier record of its group or key has failed, or could not be stored. `out-of-time`: the invocation is
    * about to end.
    */
   readonly reason: 'failed' | 'behind-failure' | 'out-of-time'

@@ -56,7 +56,7 @@ export async function runBatch<R, C extends LambdaContext>(
   const tasks = records.map((record) => taskOf(batch, record, call))
   const verdicts = await runInOrder(tasks, { concurrency, mayStart })
   const failures = verdicts.flatMap((verdict, index): RecordFailure<R>[] => {
-    if (verdict.as === 'done') return []
+    if (verdict.as === 'done' || verdict.as === 'unstored') return []
     const { as: reason, ...error } = verdict
     return [{ record: records[index] as R, itemIdentifier: identifiers[index] ?? '', reason, ...error }]
   })
@@ -134,8 +134,11 @@ function knownKey({ operation, key, scope }: Plan): string | undefined {
 
 class OutOfTime extends Error {}
 
+/** `unstored`: it runs again if it is delivered again. Those behind it must not have run by then, or the older change would win. */
+type Ran = 'unstored' | undefined
+
 /** Its result is not kept: nobody is there to get it, and a record without one is small. */
-async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStart'>, handle: () => unknown): Promise<void> {
+async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStart'>, handle: () => unknown): Promise<Ran> {
   const begun = await beginOperation(plan, call)
   // The store, or a wait for another attempt, may have taken the time.
   if ((begun.kind === 'run' || begun.kind === 'unprotected') && !call.mayStart()) {
@@ -163,6 +166,7 @@ async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStar
         throw error
       }
       await attempt.complete(undefined)
+      return attempt.isUnstored ? 'unstored' : undefined
     }
   }
 }
@@ -185,19 +189,21 @@ interface Task {
    * them fail as well, without running.
    */
   readonly orderKeys: readonly string[]
-  /** Rejects when the record has failed. */
-  readonly run: (mayStart: () => boolean) => Promise<void>
+  /** Rejects when the record has failed. See `Ran`. */
+  readonly run: (mayStart: () => boolean) => Promise<unknown>
 }
 
 /**
  * What became of a record.
  *
+ * - `unstored`: done, but those behind it are not started;
  * - `failed`: it ran or was to run, and the error says why not to the end;
  * - `behind-failure`: an earlier record with the same order key has failed, so it was not started;
  * - `out-of-time`: too little of the invocation was left to start it.
  */
 export type RecordOutcome =
   | { readonly as: 'done' }
+  | { readonly as: 'unstored' }
   | { readonly as: 'failed'; readonly error: unknown }
   | { readonly as: 'behind-failure' | 'out-of-time' }
 
@@ -263,8 +269,7 @@ function lanesOf(tasks: readonly Task[]): readonly Lanes[] {
 async function outcomeOf(task: Task, { mayStart }: LoopLimits): Promise<RecordOutcome> {
   try {
     if (!mayStart()) return { as: 'out-of-time' }
-    await task.run(mayStart)
-    return { as: 'done' }
+    return { as: (await task.run(mayStart)) === 'unstored' ? 'unstored' : 'done' }
   } catch (error) {
     return error instanceof OutOfTime ? { as: 'out-of-time' } : { as: 'failed', error }
   }

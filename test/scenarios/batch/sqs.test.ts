@@ -1,5 +1,5 @@
-import { currentOperation, makeLocked, withIdempotency } from 'alonce'
-import { describe, expect, test } from 'vitest'
+import { AlonceError, currentOperation, makeLocked, withIdempotency } from 'alonce'
+import { describe, expect, test, vi } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { work } from '../idempotency/stage.ts'
 import { failing, message, open } from './stage.ts'
@@ -38,6 +38,21 @@ describe.each(backends)('a batch from SQS on $name', (backend) => {
     expect(await s.deliver(s.consumer(failing('bad')), records)).toEqual(['a', 'b', 'c'])
     expect(s.ran).toEqual(['bad'])
     expect(s.failures.map(({ reason }) => reason)).toEqual(['failed', 'behind-failure', 'behind-failure'])
+  })
+
+  test('I31 a message that has run but is not stored holds its group back: it may run again, and not after its successor', async () => {
+    const s = await open(backend)
+    const { store } = s.app
+    let isFirst = true
+    const execute = store.execute.bind(store)
+    const away = new AlonceError('STORE_UNAVAILABLE', 'Away.', { maybeApplied: false })
+    vi.spyOn(store, 'execute').mockImplementation((command, options) =>
+      isFirst && command.type === 'once.complete' ? Promise.reject(away) : execute(command, options),
+    )
+    const consumer = s.consumer(({ id }) => (isFirst = id === 'a1'), { concurrency: 1 })
+    const records = [message('a1', { group: 'a' }), message('a2', { group: 'a' }), message('b1', { group: 'b' })]
+    expect(await s.deliver(consumer, records)).toEqual(['m-a2'])
+    expect([s.ran, s.failures.map(({ reason }) => reason)]).toEqual([['a1', 'b1'], ['behind-failure']])
   })
 
   test('I31 a duplicate with another payload is refused, not taken for done', async () => {
