@@ -223,6 +223,8 @@ export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Pr
   const lanes = lanesOf(tasks)
   /** For how many records each one waits. -1: it has started. */
   const waitsFor = lanes.map(({ ahead }) => ahead.length)
+  /** None before it is ready. */
+  let from = 0
   let running = 0
   let wake = (): void => undefined
   const start = async (index: number): Promise<void> => {
@@ -232,12 +234,13 @@ export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Pr
     const mayRun = ahead.every((earlier) => verdicts[earlier]?.as === 'done')
     verdicts[index] = mayRun ? await outcomeOf(task, limits) : { as: 'behind-failure' }
     for (const later of behind) (waitsFor[later] as number)--
+    from = Math.min(from, ...behind)
     running--
     wake()
   }
   for (;;) {
-    const ready = running < limits.concurrency ? waitsFor.indexOf(0) : -1
-    if (ready >= 0) void start(ready)
+    while (from < tasks.length && waitsFor[from] !== 0) from++
+    if (from < tasks.length && running < limits.concurrency) void start(from)
     // A record waits for earlier ones only, so none is left.
     else if (running === 0) return verdicts
     else
