@@ -60,6 +60,27 @@ describe('requests to the databases', () => {
     return requests
   }
 
+  test('a reader that meets a change half way writes nothing: with one member lost, each promise would void the owner’s round', async () => {
+    const world = new World()
+    const runtime = world.client()
+    const [a, b] = ['a', 'b'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows]
+    const later = <T>(work: () => Promise<T>): Promise<T> => sleep(runtime.timer, 75).then(work)
+    const far = (rows: Rows): Rows => ({
+      name: rows.name,
+      load: (key) => later(() => rows.load(key)).then((seen) => later(async () => seen)),
+      swap: (...swap) => later(() => rows.swap(...swap)).then((swapped) => later(async () => swapped)),
+    })
+    const owner = quorumRows([a, far(b), down('c')], { runtime })
+    const reader = quorumRows([far(a), b, down('c')], { runtime })
+    const first = row(world.now)
+    await world.run(owner.swap('k', undefined, { ...first, untilMs: EVER }))
+    const writes = [vi.spyOn(a, 'swap'), vi.spyOn(b, 'swap')]
+    const renewed = owner.swap('k', first.version, { ...row(first.version + 1), untilMs: EVER })
+    const seen = await world.run(sleep(runtime.timer, 10).then(() => reader.load('k')))
+    expect([seen.row?.version, (await world.run(renewed)).applied]).toEqual([first.version + 1, true])
+    expect(writes.map(({ mock }) => mock.calls.length)).toEqual([1, 1])
+  })
+
   test('six to acquire, three to renew, to release and to replay, nine for a first guarded call', async () => {
     // In virtual time: a renewal in the millisecond of its grant may have nothing to write, and reads first.
     const world = new World()

@@ -185,7 +185,8 @@ export class QuorumRows implements Rows {
   async load(key: string): Promise<Seen> {
     const since = readClock(this.#quorum.runtime.clock)
     const proposer = new Proposer(this.#quorum, key)
-    const seen = await proposer.read()
+    // A change that is under way is mostly over by the second look. To finish it for its proposer would void that one's round.
+    const seen = (await proposer.read()) ?? (await proposer.read())
     if (!seen) return this.#remember(key, proposer, await proposer.change(undefined, since))
     return this.#proposers.has(key) ? seen : this.#remember(key, proposer, seen)
   }
