@@ -9,7 +9,7 @@ import pg from 'pg'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { AlonceError, acquireLock, makeIdempotent, releaseAll, withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
-import { sleep } from '../../lib/runtime.ts'
+import { type Runtime, sleep } from '../../lib/runtime.ts'
 import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
 import { quorumRows, quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows } from '../../lib/stores/redis.ts'
@@ -39,6 +39,16 @@ const unlisted = (rows: Rows): Rows => ({
   list: () => Promise.reject(unanswered(rows.name, new Error('timeout'), false)),
 })
 
+/** With a round trip of 150 ms. */
+function far(rows: Rows, { timer }: Runtime): Rows {
+  const later = <T>(work: () => Promise<T>): Promise<T> => sleep(timer, 75).then(work)
+  return {
+    name: rows.name,
+    load: (key) => later(() => rows.load(key)).then((seen) => later(async () => seen)),
+    swap: (...swap) => later(() => rows.swap(...swap)).then((swapped) => later(async () => swapped)),
+  }
+}
+
 afterEach(() => vi.restoreAllMocks())
 
 describe('requests to the databases', () => {
@@ -64,14 +74,8 @@ describe('requests to the databases', () => {
     const world = new World()
     const runtime = world.client()
     const [a, b] = ['a', 'b'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows]
-    const later = <T>(work: () => Promise<T>): Promise<T> => sleep(runtime.timer, 75).then(work)
-    const far = (rows: Rows): Rows => ({
-      name: rows.name,
-      load: (key) => later(() => rows.load(key)).then((seen) => later(async () => seen)),
-      swap: (...swap) => later(() => rows.swap(...swap)).then((swapped) => later(async () => swapped)),
-    })
-    const owner = quorumRows([a, far(b), down('c')], { runtime })
-    const reader = quorumRows([far(a), b, down('c')], { runtime })
+    const owner = quorumRows([a, far(b, runtime), down('c')], { runtime })
+    const reader = quorumRows([far(a, runtime), b, down('c')], { runtime })
     const first = row(world.now)
     await world.run(owner.swap('k', undefined, { ...first, untilMs: EVER }))
     const writes = [vi.spyOn(a, 'swap'), vi.spyOn(b, 'swap')]
@@ -79,6 +83,18 @@ describe('requests to the databases', () => {
     const seen = await world.run(sleep(runtime.timer, 10).then(() => reader.load('k')))
     expect([seen.row?.version, (await world.run(renewed)).applied]).toEqual([first.version + 1, true])
     expect(writes.map(({ mock }) => mock.calls.length)).toEqual([1, 1])
+  })
+
+  test('nor does one whose near members disagree for good, as when one is full: it waits for the far one', async () => {
+    const world = new World()
+    const runtime = world.client()
+    const [a, b, c] = ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows, MemoryRows]
+    const members = [a, { ...down('b'), load: (key: string) => b.load(key) }, far(c, runtime)]
+    const first = row(world.now)
+    await world.run(quorumRows(members, { runtime }).swap('k', undefined, { ...first, untilMs: EVER }))
+    const writes = vi.spyOn(a, 'swap')
+    expect((await world.run(quorumRows(members, { runtime }).load('k'))).row?.version).toBe(first.version)
+    expect(writes).not.toHaveBeenCalled()
   })
 
   test('six to acquire, three to renew, to release and to replay, nine for a first guarded call', async () => {

@@ -163,9 +163,9 @@ export class Proposer {
   }
 
   /** What there is, in one round trip. `undefined`: no majority agrees, for a change is under way or was left half done. */
-  async read(inDoubt = false): Promise<Seen | undefined> {
+  async read(inDoubt = false, patienceMs: number = PATIENCE_MS): Promise<Seen | undefined> {
     const asked = this.#acceptors.map((acceptor) => acceptor.read())
-    const { answers } = await this.#hear(asked, inDoubt, { patienceMs: PATIENCE_MS })
+    const { answers } = await this.#hear(asked, inDoubt, { patienceMs })
     const agreed = chosen(answers, this.#quorum.majority)
     return agreed && { row: this.#living(agreed), now: hull(answers) }
   }

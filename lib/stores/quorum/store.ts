@@ -185,8 +185,8 @@ export class QuorumRows implements Rows {
   async load(key: string): Promise<Seen> {
     const since = readClock(this.#quorum.runtime.clock)
     const proposer = new Proposer(this.#quorum, key)
-    // A change that is under way is mostly over by the second look. To finish it for its proposer would void that one's round.
-    const seen = (await proposer.read()) ?? (await proposer.read())
+    // A reader that writes voids the owner's round. By the second look a change is mostly over, or a far member settles the matter.
+    const seen = (await proposer.read()) ?? (await proposer.read(false, this.#quorum.requestTimeoutMs / 2))
     if (!seen) return this.#remember(key, proposer, await proposer.change(undefined, since))
     return this.#proposers.has(key) ? seen : this.#remember(key, proposer, seen)
   }
