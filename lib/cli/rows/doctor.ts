@@ -30,7 +30,9 @@ export async function diagnose(database: Database): Promise<readonly Finding[]> 
 
 /** Each member by itself, and then what they are together. */
 async function quorumFindings(members: readonly Database[]): Promise<readonly Finding[]> {
-  const each = await Promise.all(members.map(diagnose))
+  const each: (readonly Finding[])[] = []
+  // In turn: the check of a large file of SQLite blocks the process, and the others' connections would time out.
+  for (const member of members) each.push(await diagnose(member))
   const about = each.flatMap((findings, index) =>
     findings.map((finding) => ({
       ...finding,
