@@ -97,6 +97,22 @@ describe('requests to the databases', () => {
     expect(writes).not.toHaveBeenCalled()
   })
 
+  test('for one that hangs it waits a third of a second, however long a request may take, and a list not at all', async () => {
+    const world = new World()
+    const runtime = world.client()
+    const [a, b, c] = ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows, MemoryRows]
+    const before = quorumRows([a, down('b'), c], { runtime })
+    for (const key of ['read', 'listed']) await world.run(before.swap(key, undefined, { ...row(world.now), untilMs: EVER }))
+    const hang = () => new Promise<never>(() => undefined)
+    const rows = quorumRows([a, b, { name: 'c', load: hang, swap: hang }], { runtime, requestTimeoutMs: 5000 })
+    const tookMs = async (work: Promise<unknown> | undefined, sinceMs = world.now) => {
+      await world.run(Promise.resolve(work))
+      return world.now - sinceMs
+    }
+    expect(await tookMs(rows.load('read'))).toBeLessThan(400)
+    expect(await tookMs(rows.list?.({ prefix: 'listed', from: undefined, most: 10 }))).toBeLessThan(100)
+  })
+
   test('six to acquire, three to renew, to release and to replay, nine for a first guarded call', async () => {
     // In virtual time: a renewal in the millisecond of its grant may have nothing to write, and reads first.
     const world = new World()

@@ -112,6 +112,8 @@ function checkMembers(members: readonly Rows[]): void {
   if (!members.every(isRows)) throw configInvalid('members', 'must be rows, such as postgresRows({ … }), not stores.')
 }
 
+/** A round trip to another continent. No more, for the member may hang, and a result may be waiting for this look. */
+const FAR_MS = 300
 const MAX_REMEMBERED = 1000
 /** What is longer is not remembered: results may have megabytes. */
 const MAX_REMEMBERED_CHARS = 4096
@@ -182,11 +184,15 @@ export class QuorumRows implements Rows {
     for (const member of this.#quorum.members) member.watch?.(watcher)
   }
 
-  async load(key: string): Promise<Seen> {
+  /** A reader that writes voids the owner's round. By a second look, a change is mostly over, or a far member settles the matter. */
+  load(key: string): Promise<Seen> {
+    return this.#load(key, async (proposer) => (await proposer.read()) ?? proposer.read(false, FAR_MS))
+  }
+
+  async #load(key: string, look: (proposer: Proposer) => Promise<Seen | undefined>): Promise<Seen> {
     const since = readClock(this.#quorum.runtime.clock)
     const proposer = new Proposer(this.#quorum, key)
-    // A reader that writes voids the owner's round. By the second look a change is mostly over, or a far member settles the matter.
-    const seen = (await proposer.read()) ?? (await proposer.read(false, this.#quorum.requestTimeoutMs / 2))
+    const seen = await look(proposer)
     if (!seen) return this.#remember(key, proposer, await proposer.change(undefined, since))
     return this.#proposers.has(key) ? seen : this.#remember(key, proposer, seen)
   }
@@ -228,7 +234,9 @@ export class QuorumRows implements Rows {
     if (!page && failed.push(at) > members.length - majority)
       throw unanswered(this.name, new Error('No majority lists its rows'), false)
     const keys = await Promise.all((page?.rows ?? []).map(async ({ key }) => ((await isInOneOf(listed, key)) ? [] : [key])))
-    const seen = await Promise.all(keys.flat().map(async (key) => ({ key, ...(await this.load(key)) })))
+    const seen = await Promise.all(
+      keys.flat().map(async (key) => ({ key, ...(await this.#load(key, (proposer) => proposer.read())) })),
+    )
     const turn = page?.next === undefined ? at + 1 : at
     return {
       rows: seen.flatMap(({ key, row }) => (row ? [{ key, ...row }] : [])),
