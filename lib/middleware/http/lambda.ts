@@ -7,7 +7,7 @@ import { findContext, type LambdaContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
 import type { Problem } from './problem.ts'
-import { asked, type HttpRequest, parsedQuery } from './request.ts'
+import { asked, type HttpRequest, MAX_PARAMETERS, parsedQuery } from './request.ts'
 
 /** An answer that is Alonce's own: a refusal. It fits every kind of API. */
 export interface HttpAnswer {
@@ -231,8 +231,11 @@ function requestOf(event: unknown): HttpRequest {
 function queryOf(event: HttpEvent): HttpRequest['query'] {
   // A normalizer makes an empty list of the one that is missing.
   const multi = event.multiValueQueryStringParameters ?? {}
-  const values = Object.keys(multi).length > 0 ? multi : (event.queryStringParameters ?? {})
-  return Object.entries(values).flatMap(([name, given]) => [given ?? []].flat().map((value) => [name, value] as const))
+  const names = Object.keys(multi).length
+  if (names > MAX_PARAMETERS) return 'too-long'
+  const values = Object.entries(names > 0 ? multi : (event.queryStringParameters ?? {}))
+  const pairs = values.flatMap(([name, given]) => [given ?? []].flat().map((value) => [name, value] as const))
+  return pairs.length > MAX_PARAMETERS ? 'too-long' : pairs
 }
 
 /** Only the multi-values show that it was sent twice. But a middleware that adds a header leaves them as they are. */

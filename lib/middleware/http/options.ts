@@ -17,7 +17,7 @@ export interface HttpIdempotencyOptions<Q>
   readonly methods?: readonly string[] | undefined
   /**
    * What must be equal when the key is: any JSON value. `body` is as the client sent it, or as JSON if a middleware has parsed it.
-   * Default: method, path, query and body.
+   * Default: method, path, query and body; a query of more than 1000 parameters is then refused.
    */
   readonly fingerprint?: ((request: Q, body: Uint8Array) => Payload) | undefined
   /** Which responses are stored; after another one the next request runs, unless `onCrash` holds failures. Default: all but those
@@ -35,7 +35,7 @@ export interface HttpIdempotencyOptions<Q>
 
 /** The status of each refusal. */
 export interface ProblemStatuses {
-  /** No key, or a wrong one. Default: 400. */
+  /** No key, a wrong one, or a query that is too long to be compared. Default: 400. */
   readonly badKey: number
   /** The first request still runs. Default: 409. */
   readonly inProgress: number

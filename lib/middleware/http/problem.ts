@@ -1,7 +1,7 @@
 import { STATUS_CODES } from 'node:http'
 import { type AlonceError, type ErrorCode, isAlonceError } from '../../errors.ts'
 import type { HttpSettings, ProblemStatuses } from './options.ts'
-import type { Asked } from './request.ts'
+import { type Asked, TOO_MANY_PARAMETERS } from './request.ts'
 
 /** The answer to a refused request: `application/problem+json` (RFC 9457). */
 export interface Problem {
@@ -23,8 +23,11 @@ const STATUS_OF: { readonly [code in ErrorCode]?: keyof ProblemStatuses | 500 } 
 const COME_AGAIN_MS = 1000
 
 /** `undefined`: not for the client. */
-export function problemOf(error: unknown, settings: HttpSettings, { key }: Asked): Problem | undefined {
+export function problemOf(error: unknown, settings: HttpSettings, { key, request }: Asked): Problem | undefined {
   if (!isAlonceError(error)) return undefined
+  // No other payload that can't be compared is the client's doing.
+  if (error.code === 'KEY_INVALID' && request.query === 'too-long' && !settings.fingerprint)
+    return problem(settings.statuses.badKey, error.code, { type: settings.documentationUrl, detail: TOO_MANY_PARAMETERS })
   const status = STATUS_OF[error.code]
   if (status === undefined) return undefined
   const detail = error.code === 'KEY_MISSING' ? missingDetail(settings, key.is === 'given') : detailOf(error)

@@ -1,3 +1,4 @@
+import { AlonceError } from '../../errors.ts'
 import { isAccident } from '../../idempotency/key.ts'
 import type { Payload } from '../../idempotency/options.ts'
 import { sha256 } from '../../runtime.ts'
@@ -6,7 +7,8 @@ import { sha256 } from '../../runtime.ts'
 export interface HttpRequest {
   readonly method: string
   readonly path: string
-  readonly query: readonly (readonly [name: string, value: string])[]
+  /** `too-long`: beyond `MAX_PARAMETERS`, and not read. */
+  readonly query: 'too-long' | readonly (readonly [name: string, value: string])[]
   readonly body: Uint8Array
   /** All values of a header, in whatever case its name was sent. */
   header(name: string): readonly string[]
@@ -26,15 +28,25 @@ export const asked = (request: HttpRequest, original: unknown, header: string): 
   key: headerKey(request.header(header)),
 })
 
+/** Of a query that is compared: the client chooses how many there are, and each takes time. */
+export const MAX_PARAMETERS = 1000
+export const TOO_MANY_PARAMETERS: string = `The query has more than ${MAX_PARAMETERS} parameters. Send fewer, or send them in the body.`
+
 /** Decoding makes one character of all bytes that are no UTF-8: then the text itself counts too. */
 export function parsedQuery(text: string): HttpRequest['query'] {
+  if (text.split('&', MAX_PARAMETERS + 1).length > MAX_PARAMETERS) return 'too-long'
   const pairs = [...new URLSearchParams(text)]
   return pairs.some((pair) => pair[0].includes('\ufffd') || pair[1].includes('\ufffd')) ? [...pairs, ['', text]] : pairs
 }
 
-/** Parameters of one name keep their order; otherwise it says nothing. */
+/**
+ * Parameters of one name keep their order; otherwise it says nothing.
+ *
+ * @throws AlonceError `KEY_INVALID`
+ */
 export function defaultFingerprint(request: HttpRequest): Payload {
   const { method, path, query } = request
+  if (query === 'too-long') throw new AlonceError('KEY_INVALID', TOO_MANY_PARAMETERS)
   const body = withoutBoundary(request)
   const values = new Map<string, string[]>()
   for (const [name, value] of query) {
@@ -84,7 +96,7 @@ export function headerKey(values: readonly string[]): HeaderKey {
   if (more.length > 0) return invalid('was sent more than once')
   // First of all: the time that a regular expression takes may grow with the square of the length.
   if (first.length > MAX_RAW_CHARS) return tooLong
-  const raw = first.replace(/^[ \t]+|[ \t]+$/g, '')
+  const raw = first.replace(/^[ \t]+|(?<![ \t])[ \t]+$/g, '')
   return checked(raw.startsWith('"') ? unquoted(raw) : bare(raw))
 }
 

@@ -151,7 +151,7 @@ test('H2 a caller that the login check refuses gets no stored answer, nor does a
 
 describe('whatever a client sends', () => {
   const spaces = ' '.repeat(15_000)
-  const query = Array.from({ length: 4000 }, (_, index) => `n${index}=${index}`).join('&')
+  const names = (length: number) => Array.from({ length }, (_, index) => `n${index}=${index}`).join('&')
   const own = () => ({ store: memoryStore(), operation: 'pay' })
   const context = { getRemainingTimeInMillis: () => 60_000 }
   test.each<[string, number, { key: string; query?: string }]>([
@@ -160,10 +160,10 @@ describe('whatever a client sends', () => {
     ['one of quotes', 400, { key: `"${'\\"'.repeat(7000)}` }],
     ['one with parameters that end in nothing', 400, { key: `"a"${';a=1'.repeat(250)};` }],
     ['one with spaces for parameters', 400, { key: `"a"${' '.repeat(1000)}x` }],
-    ['4,000 query names', 200, { key: 'k1', query }],
+    ['4,000 query names', 400, { key: 'k1', query: names(4000) }],
   ])('H4 %s costs less than 5 ms of processor time: %i', async (_what, status, { key, query = '' }) => {
     const sent = { query, headers: { 'Idempotency-Key': key }, body: '{}' }
-    for (const event of [httpEvent(sent), restEvent({ ...sent, query: '' })]) {
+    for (const event of [httpEvent(sent), restEvent(sent)]) {
       const handler = httpIdempotency(async (_event: object) => ({ statusCode: 200 }), own())
       const times: number[] = []
       // The best of many: the others are not compiled yet, or collect garbage.
@@ -175,5 +175,31 @@ describe('whatever a client sends', () => {
       }
       expect(Math.min(...times)).toBeLessThan(5)
     }
+  })
+
+  describe.each(entrances)('$name', (entrance) => {
+    const sent = (query: string) => ({ query, headers: { 'Idempotency-Key': 'k1' }, body: '{}' })
+
+    test('H4 a query is compared up to its 1,000th parameter; a longer one is refused, and leaves its key free', async () => {
+      const { handle, runs } = counting({ status: 201 })
+      const call = entrance.serve(handle, own())
+      const refused = await call(sent(names(1001)))
+      expect(refused.status).toBe(400)
+      expect(JSON.parse(text(refused))).toMatchObject({ code: 'KEY_INVALID', detail: expect.stringContaining('1000 parameters') })
+      expect(runs()).toBe(0)
+      expect((await call(sent(names(1000)))).status).toBe(201)
+      expect((await call(sent(`${names(1000)}0`))).status).toBe(422)
+    })
+
+    test('H4 a query that is not compared may be longer', async () => {
+      const { handle } = counting({ status: 201 })
+      const long = sent(names(1001))
+      const statuses = [
+        await entrance.serve(handle, { ...own(), fingerprint: () => 'same' })(long),
+        await entrance.serve(handle, own())({ ...long, method: 'PUT' }),
+        await entrance.serve(handle, { ...own(), onMissingKey: 'run-unprotected' })({ ...long, headers: {} }),
+      ].map(({ status }) => status)
+      expect(statuses).toEqual([201, 201, 201])
+    })
   })
 })

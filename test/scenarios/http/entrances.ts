@@ -43,6 +43,10 @@ interface Structured {
 
 const NO_CONTEXT = undefined as never
 const entriesOf = (query: string): [string, string][] => [...new URLSearchParams(query)]
+function multiQuery(query: string): { [name: string]: string[] } {
+  const parsed = new URLSearchParams(query)
+  return Object.fromEntries([...parsed.keys()].map((name) => [name, parsed.getAll(name)]))
+}
 const base64 = (body: string | Uint8Array | undefined) =>
   typeof body === 'string' || body === undefined
     ? { body: body ?? '', isBase64Encoded: false }
@@ -86,9 +90,7 @@ export const restEvent = ({ method = 'POST', path = '/payments', query = '', hea
   headers,
   multiValueHeaders: multi(headers),
   queryStringParameters: Object.fromEntries(entriesOf(query)),
-  multiValueQueryStringParameters: Object.fromEntries(
-    entriesOf(query).map(([name]) => [name, new URLSearchParams(query).getAll(name)]),
-  ),
+  multiValueQueryStringParameters: multiQuery(query),
   requestContext: { stage: 'prod', identity: {} },
   ...base64(body),
 })
