@@ -213,6 +213,30 @@ describe('streams', () => {
     expect(ran.sort()).toEqual(['102', '103', '104'])
   })
 
+  test('a record that is not stored holds its key back; the stream delivers again, and others that are not stored run again', async () => {
+    const world = new World()
+    const store = memoryStore({ runtime: world.client() })
+    const execute = store.execute.bind(store)
+    const away = new AlonceError('STORE_UNAVAILABLE', 'Away.', { maybeApplied: false })
+    const outage = vi.spyOn(store, 'execute')
+    outage.mockImplementation((command, options) =>
+      command.type === 'once.complete' ? Promise.reject(away) : execute(command, options),
+    )
+    const ran: string[] = []
+    const handler = idempotentKinesisBatch((record: KinesisStreamRecord) => void ran.push(record.eventID), {
+      ...once(store),
+      key: (record) => record.eventID,
+      onEvent: () => undefined,
+    })
+    const records = [kinesis('1', 'a'), kinesis('2', 'a'), kinesis('3', 'b')]
+    expect(identifiers(await world.run(handler({ Records: records }, context)))).toEqual(['2'])
+    expect(ran.splice(0)).toEqual(['1', '3'])
+    await world.advance(3_600_000)
+    outage.mockRestore()
+    expect(identifiers(await world.run(handler({ Records: records.slice(1) }, context)))).toEqual([])
+    expect(ran).toEqual(['2', '3'])
+  })
+
   test('telling of thousands that were not started does not use up the invocation: its whole batch would come again', async () => {
     const world = new World()
     const runtime = world.client()
@@ -297,7 +321,7 @@ describe('streams', () => {
 
 describe('the loop', () => {
   const tasksOf = (count: number, run: (index: number) => Promise<void>, orderKeys: (index: number) => string[] = () => []) =>
-    Array.from({ length: count }, (_, index) => ({ orderKeys: orderKeys(index), run: () => run(index) }))
+    Array.from({ length: count }, (_, index) => ({ orderKeys: orderKeys(index), run: () => run(index).then(() => undefined) }))
   const as = (verdicts: readonly RecordOutcome[]): string[] => verdicts.map((verdict) => verdict.as)
 
   test('never runs more at once than it may, and starts in order', async () => {

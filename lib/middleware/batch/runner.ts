@@ -189,8 +189,8 @@ interface Task {
    * them fail as well, without running.
    */
   readonly orderKeys: readonly string[]
-  /** Rejects when the record has failed. See `Ran`. */
-  readonly run: (mayStart: () => boolean) => Promise<unknown>
+  /** Rejects when the record has failed. */
+  readonly run: (mayStart: () => boolean) => Promise<Ran>
 }
 
 /**
