@@ -51,6 +51,7 @@ test('a backup tells where the good one is, if it can’t read that again under 
       if (path.endsWith('.older')) throw Object.assign(new Error('EIO'), { code: 'EIO', syscall: 'open' })
       return open(path, ...more)
     }`)
+  expect(err).toContain('could not be read again')
   expect([status, readFileSync(keptIn(err)).equals(good), readdirSync(folder).length]).toEqual([0, true, 2])
 })
 

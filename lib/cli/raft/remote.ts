@@ -74,7 +74,8 @@ async function keepIfForeign(file: string, clusterId: string, session: Session):
   if (moved?.clusterId === clusterId) return rename(aside, file)
   const kept = moved ? `${file}.${moved.clusterId.slice(0, 8)}` : aside
   await rename(aside, kept)
-  session.log({ event: 'kept', file: kept }, `The backup before this one is of another cluster, and is kept as ${kept}.`)
+  const why = moved ? 'is of another cluster' : 'could not be read again'
+  session.log({ event: 'kept', file: kept }, `The backup before this one ${why}, and is kept as ${kept}.`)
 }
 
 async function save(response: AsyncIterable<Buffer>, path: string, { host: { err } }: Session): Promise<number> {

@@ -88,10 +88,10 @@ function eviction(info: Info): Finding {
   }
 }
 
-/** A little below the limit too: results are refused before it is reached. */
+/** A little below the limit too: results are refused before it is reached. A server that evicts has the finding about its policy. */
 function fullMemory(info: Info): readonly Finding[] {
   const [used, most] = [Number(info.get('used_memory')), Number(info.get('maxmemory'))]
-  if (!(most > 0 && used >= 0.9 * most)) return []
+  if (info.get('maxmemory_policy')?.startsWith('allkeys') || !(most > 0 && used >= 0.9 * most)) return []
   const found = `${Math.floor((100 * used) / most)} % of maxmemory is in use: a full Redis takes no calls, and no results`
   return [{ check: 'redis.maxmemory', severity: used >= most ? 'error' : 'warning', found, remedy: 'Raise maxmemory.' }]
 }
