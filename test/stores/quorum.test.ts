@@ -40,8 +40,8 @@ const unlisted = (rows: Rows): Rows => ({
 })
 
 /** With a round trip of 150 ms. */
-function far(rows: Rows, { timer }: Runtime): Rows {
-  const later = <T>(work: () => Promise<T>): Promise<T> => sleep(timer, 75).then(work)
+function far(rows: Rows, { timer }: Runtime, oneWayMs = 75): Rows {
+  const later = <T>(work: () => Promise<T>): Promise<T> => sleep(timer, oneWayMs).then(work)
   return {
     name: rows.name,
     load: (key) => later(() => rows.load(key)).then((seen) => later(async () => seen)),
@@ -94,6 +94,19 @@ describe('requests to the databases', () => {
     await world.run(quorumRows(members, { runtime }).swap('k', undefined, { ...first, untilMs: EVER }))
     const writes = vi.spyOn(a, 'swap')
     expect((await world.run(quorumRows(members, { runtime }).load('k'))).row?.version).toBe(first.version)
+    expect(writes).not.toHaveBeenCalled()
+  })
+
+  test.each([170, 400])('and for one that is %i ms away, once it has heard from it', async (oneWayMs) => {
+    const world = new World()
+    const runtime = world.client()
+    const [a, b, c] = ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows, MemoryRows]
+    await world.run(quorumRows([a, down('b'), c], { runtime }).swap('k', undefined, { ...row(world.now), untilMs: EVER }))
+    const rows = quorumRows([a, { ...down('b'), load: (key) => b.load(key) }, far(c, runtime, oneWayMs)], { runtime })
+    await world.run(rows.load('another'))
+    await world.advance(1000)
+    const writes = vi.spyOn(a, 'swap')
+    expect((await world.run(rows.load('k'))).row).toBeDefined()
     expect(writes).not.toHaveBeenCalled()
   })
 

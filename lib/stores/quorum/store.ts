@@ -72,8 +72,8 @@ export function quorumRows(members: readonly Rows[], options: QuorumOptions = {}
   wholeNumber('requestTimeoutMs', requestTimeoutMs, [10, 60_000])
   checkMembers(members)
   const ages = { keepMs: keepMs ?? Number.POSITIVE_INFINITY, graceMs: DAY_MS, ballotMs: MAX_LATE_MS }
-  const spared = sparingLaggards(members.map(watched), requestTimeoutMs, runtime.clock)
-  return new QuorumRows(spared, { requestTimeoutMs, runtime, ages })
+  const { members: spared, slowestMs } = sparingLaggards(members.map(watched), requestTimeoutMs, runtime.clock)
+  return new QuorumRows(spared, { requestTimeoutMs, runtime, ages }, slowestMs)
 }
 
 const missingMember = ({ code, message, cause }: AlonceError): AlonceError =>
@@ -112,8 +112,10 @@ function checkMembers(members: readonly Rows[]): void {
   if (!members.every(isRows)) throw configInvalid('members', 'must be rows, such as postgresRows({ … }), not stores.')
 }
 
-/** A round trip to another continent. No more, for the member may hang, and a result may be waiting for this look. */
+/** A round trip to another continent. No more without a reason, for the member may hang, and a result may be waiting for this look. */
 const FAR_MS = 300
+/** Of a member's last request: some rows take two round trips. */
+const SLOWER = 3
 const MAX_REMEMBERED = 1000
 /** What is longer is not remembered: results may have megabytes. */
 const MAX_REMEMBERED_CHARS = 4096
@@ -164,8 +166,14 @@ export class QuorumRows implements Rows {
   readonly #quorum: Quorum & { readonly clock: MajorityClock }
   /** Who changed a key last may do so again in one round trip. */
   readonly #proposers = new Map<string, Proposer>()
+  readonly #slowestMs: () => number
 
-  constructor(members: readonly Rows[], options: { requestTimeoutMs: number; runtime: Runtime; ages: Ages }) {
+  constructor(
+    members: readonly Rows[],
+    options: { requestTimeoutMs: number; runtime: Runtime; ages: Ages },
+    slowestMs: () => number = () => 0,
+  ) {
+    this.#slowestMs = slowestMs
     const majority = Math.floor(members.length / 2) + 1
     const sizes = members.map(({ maxBodyBytes = Number.POSITIVE_INFINITY }) => maxBodyBytes).sort((a, b) => b - a)
     this.name = `quorum of ${members.map(({ name }) => name).join(', ')}`
@@ -186,7 +194,8 @@ export class QuorumRows implements Rows {
 
   /** A reader that writes voids the owner's round. By a second look, a change is mostly over, or a far member settles the matter. */
   load(key: string): Promise<Seen> {
-    return this.#load(key, async (proposer) => (await proposer.read()) ?? proposer.read(false, FAR_MS))
+    const patienceMs = (): number => Math.max(FAR_MS, SLOWER * this.#slowestMs())
+    return this.#load(key, async (proposer) => (await proposer.read()) ?? proposer.read(false, patienceMs()))
   }
 
   async #load(key: string, look: (proposer: Proposer) => Promise<Seen | undefined>): Promise<Seen> {
