@@ -25,7 +25,7 @@ export function onceKey(operation: string, parts: KeyParts): RecordKey {
 }
 
 /** What `fetch` and templates make of a value that holds no key: all such requests would be one. */
-const ACCIDENT = /^(?:undefined|null|NaN|Invalid [Dd]ate\w*|(?:\[object [\w ]+\][, ]*)+)$/
+const ACCIDENT = /^(?:undefined|null|NaN|Invalid [Dd]ate\w*|(?:\[object [\w ]+\][, ]*)+)$|\[object Promise\]/
 
 /** The same for a key that comes by HTTP, from Python and Go too. */
 export const isAccident = (key: string): boolean => ACCIDENT.test(key) || key === 'None' || key === '<nil>'
@@ -64,6 +64,8 @@ export function payloadJson(payload: unknown): string {
   const values = payload && (Array.isArray(payload) || isPlain(payload)) ? Object.values(payload) : [payload]
   if (values.length > 0 && values.every((value) => value === undefined))
     emitWarning('alonce: fingerprint gave nothing but undefined, which is the same for all payloads')
+  if (typeof payload === 'string' && /\[object (?:Object|Promise)\]/.test(payload))
+    emitWarning('alonce: fingerprint gave a text with an object or a promise in it, which is the same for all: return the values')
   return json
 }
 

@@ -1,5 +1,5 @@
 import { runInNewContext } from 'node:vm'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { downstreamKeyOf, fingerprintOf, onceKey } from '../../lib/idempotency/key.ts'
 
 test('a Buffer in a fingerprint is not made a list of its bytes, which takes gigabytes for a large upload', () => {
@@ -11,6 +11,17 @@ test('a Buffer in a fingerprint is not made a list of its bytes, which takes gig
 test('an array in a fingerprint counts by its elements, whatever its iterator yields', () => {
   const mute = (cents: number) => Object.assign([cents], { *[Symbol.iterator]() {} })
   expect(fingerprintOf(mute(1250))).toBe(fingerprintOf([1250]))
+})
+
+test.each([
+  ['ann:[object Object]', 1],
+  ['v1:[object Promise]', 1],
+  ['ann:1250', 0],
+  [{ memo: '[object Object]' }, 0],
+])('a fingerprint that a template has made of an object is warned of: %j', (payload, warnings) => {
+  using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  fingerprintOf(payload)
+  expect(warn).toHaveBeenCalledTimes(warnings)
 })
 
 describe('the record’s key', () => {
@@ -28,6 +39,7 @@ describe('the record’s key', () => {
     { key: String([1].values()) },
     { key: ['ann', String(new Date('31.12.2026'))] },
     { key: 'k', scope: 'undefined' },
+    { key: 'k', scope: 'user:[object Promise]' },
     { key: 'k', scope: ['eu', 'null'] },
   ])('I20 is missing where a part or the scope is such a text: %j', (parts) => {
     expect(() => onceKey('charge', parts)).toThrow(expect.objectContaining({ code: 'KEY_MISSING' }))
