@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { acquireLock, type Codec, type KeyPart, tryAcquireLock, withIdempotency } from 'alonce'
 import { dynamodbStore } from 'alonce/dynamodb'
+import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { expect, test } from 'vitest'
 import { planOf } from '../../lib/idempotency/options.ts'
@@ -54,6 +55,14 @@ async function readers(count: number): Promise<void> {
   for (let n = 1; n <= count; n++) await acquireLock(shared)
 }
 
+/** The code of the refusal. */
+async function parameters(count: number): Promise<unknown> {
+  const pay = fetchIdempotency(() => Response.json({}), { store, operation: 'limits' })
+  const url = `https://shop.example/?${Array.from({ length: count }, () => 'a=1').join('&')}`
+  const answer = await pay(new Request(url, { method: 'POST', headers: { 'Idempotency-Key': `query-${count}` } }))
+  return Object(await answer.json()).code
+}
+
 interface Limit {
   readonly row: string
   /** As the page writes it. */
@@ -65,6 +74,13 @@ interface Limit {
 }
 
 const limits: readonly Limit[] = [
+  {
+    row: 'the query of a request, with the default `fingerprint` of HTTP',
+    says: '1000 parameters',
+    allowed: 1000,
+    refused: 1001,
+    attempt: parameters,
+  },
   {
     row: 'a key',
     says: '65,000 characters',

@@ -847,3 +847,20 @@ test('in format 2.0, the query counts also if a parser has kept only its paramet
     201, 201, 422,
   ])
 })
+
+describe.each([{ 'x-middleware-next': '1' }, { 'x-middleware-rewrite': 'https://shop.example/pay' }])('%j', (headers) => {
+  test('from a proxy of Next.js is refused, and not stored: the route would run after each replay', async () => {
+    const proxy = fetchIdempotency(async () => new Response(null, { headers }), options())
+    for (const _ of [1, 2]) await expect(proxy(post())).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'handler' })
+  })
+
+  test.each([
+    [200, 'paid'],
+    [204, null],
+  ])('in a %i that such a server has sent is stored: there the route has run', async (status, body) => {
+    const handle = vi.fn(async () => new Response(body, { status, headers }))
+    const pay = fetchIdempotency(handle, options())
+    for (const _ of [1, 2]) expect((await pay(post())).status).toBe(status)
+    expect(handle).toHaveBeenCalledOnce()
+  })
+})
