@@ -236,5 +236,9 @@ export async function raiseFences(session: Session, { yes }: { readonly yes?: bo
     fence = page.fence
   }
   session.print({ records, fence }, `Raised to ${fence}: the fences of ${records} record${records === 1 ? '' : 's'}.\n`)
+  if (records === 0)
+    session.note(
+      'There is no record here. If you have restored a backup, it is not in this store: every duplicate would run again.',
+    )
   return STATUS.done
 }

@@ -303,3 +303,13 @@ describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
     })
   })
 })
+
+test.skipIf(dynamodbMissing)('alonce fences raise says so if it finds no record: then the backup is not there', async () => {
+  const { client } = await testTable()
+  const tableName = `restored-${randomUUID()}`
+  await createTable({ tableName, client })
+  const cli = new Cli(await program(), tableName, 'shop')
+  expect((await cli.run('fences', 'raise', '--yes')).err).toContain('no record')
+  await cli.write('lock/job', lockRecord())
+  expect((await cli.run('fences', 'raise', '--yes')).err).not.toContain('no record')
+})

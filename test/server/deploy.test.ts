@@ -12,6 +12,9 @@ const fileOf = (name: string): string => readFileSync(join(import.meta.dirname, 
 const unitOf = (name: string): Record<string, string> =>
   Object.fromEntries([...fileOf(name).matchAll(/^(\w+)=(.*)$/gm)].map(([, key, value]) => [key, value]))
 
+const variablesOf = (name: string): Record<string, string> =>
+  Object.fromEntries([...fileOf(name).matchAll(/^Environment=(\w+)=(.*)$/gm)].map(([, key, value]) => [key, value]))
+
 /** A machine for the files' command lines: its own /var/lib, and a free port of loopback for 7420. */
 async function machine() {
   const [root, port] = [newFolder(), await freePort()]
@@ -31,7 +34,10 @@ test('the systemd units serve from their state directory, and save a backup', as
     return here(ExecStart.split(' '))
   }
   expect(backup['EnvironmentFile']).toBe(server['EnvironmentFile'])
-  const running = await started(commandOf(server), env)
+  const ALONCE_DATA = String(variablesOf('alonce.service')['ALONCE_DATA']).replace('/var/lib', root)
+  // Without a flag, which would hide a folder in the operator's variables: the server would begin empty beside the restored one.
+  expect(server['ExecStart']).toBe('alonce serve')
+  const running = await started(commandOf(server), { ...env, ALONCE_DATA })
   await running.prints(new RegExp(`are in ${root}/${server['StateDirectory']}\\.`))
   expect(await alonce(commandOf(backup), env)).toMatchObject({ status: 0 })
   expect(running.out).not.toContain(SECRET)
@@ -70,7 +76,7 @@ async function clusterOf(
 test('the systemd unit makes a cluster with the line that it names', async () => {
   const [, ALONCE_MEMBERS = ''] = /ALONCE_MEMBERS=(\S+)/.exec(fileOf('alonce.service')) ?? []
   const args = unitOf('alonce.service')['ExecStart']?.split(' ').slice(1) ?? []
-  expect(await clusterOf(['a', 'b', 'c'], args, { ALONCE_MEMBERS })).toHaveLength(3)
+  expect(await clusterOf(['a', 'b', 'c'], args, { ...variablesOf('alonce.service'), ALONCE_MEMBERS })).toHaveLength(3)
 })
 
 test('the Compose file of three makes a cluster, each member with its own volume', async () => {
