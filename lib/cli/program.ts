@@ -88,7 +88,7 @@ function addLs(program: Command, action: ActionOf): void {
     .addOption(new Option('--state <states...>', 'records in these states instead').choices(STATES))
     .option('--all', 'records in all states')
     .option('--limit <count>', 'maximum number of records to show', countOption(1, 1000), 100)
-    .option('--scan-limit <count>', 'maximum number of items to read', countOption(1, 10_000_000), 10_000)
+    .option('--scan-limit <count>', 'maximum number of items to read', countOption(1, 1_000_000_000_000), 10_000)
     .option('--from <position>', 'continue an earlier list')
     .option('--wide', 'do not shorten long texts')
     .action(action((session, parsed) => ls(session, parsed.processedArgs[0] as string | undefined, parsed.opts())))

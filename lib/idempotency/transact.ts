@@ -56,6 +56,8 @@ export async function completeInTransaction(
       return { outcome: 'uncertain', error }
     }
     lease.resume()
+    // The function may try again at once, and no timer would fire in between.
+    await lease.renewIfDue()
     throw error
   }
 }

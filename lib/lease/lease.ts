@@ -176,6 +176,12 @@ export class Lease {
     return this.#inFlight
   }
 
+  /** Never throws: an event reports a failure. A lease that is not trusted any more is left to the next tick. */
+  async renewIfDue(): Promise<void> {
+    const now = this.#now()
+    if (now.monotonic >= this.#renewAtMs && this.usableMs(now) > 0) await this.renew().catch(() => undefined)
+  }
+
   /** The one that is under way. */
   get renewal(): Promise<void> | undefined {
     return this.#inFlight

@@ -4,6 +4,7 @@ import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
 import { aloncePlugin, idempotent } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
 import type { Transactions } from '../../../lib/stores/transaction.ts'
 import { dynamodbMissing } from '../../support/dynamodb-table.ts'
 import { entrances } from '../decorators/stage.decorated.ts'
@@ -456,6 +457,27 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(await s.world.run(call)).toBe('later')
     expect(seen).toMatchObject([{ error: { code: 'STORE_UNAVAILABLE', maybeApplied: false } }])
     expect(await s.accounts.read('alice')).toMatchObject({ cents: 1 })
+  })
+
+  test('I34 a transaction that is refused for longer than a lease, and repeated at once, keeps its operation', async () => {
+    const s = await effectsStage()
+    const [a, b] = [await s.actorAtWork(), s.actor()]
+    const leaseMs = 30_000
+    const untilMs = s.world.now + 3 * leaseMs
+    const store = transacting(a, async (...request) => {
+      if (s.world.now >= untilMs) return (a.store.transactions as Transactions).transact(...request)
+      await sleep(a.client.timer, 3000)
+      throw new AlonceError('STORE_UNAVAILABLE', 'Throttled.', { maybeApplied: false })
+    })
+    const book = (operation: Operation): Promise<string> =>
+      operation
+        .transact([s.accounts.add('alice', 5)], 'paid')
+        .catch((error) => (error.code === 'STORE_UNAVAILABLE' ? book(operation) : Promise.reject(error)))
+    const first = outcome(withIdempotency({ ...options(a), store, leaseMs }, book))
+    await s.world.advance(2 * leaseMs)
+    const duplicate = withIdempotency(options(b), () => 'another run')
+    expect(await s.world.run(outcome(duplicate))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+    expect(await s.world.run(first)).toEqual({ value: 'paid' })
   })
 
   test('I34 no answer at all, though it was applied: the caller is told, and duplicates get what counts', async () => {
