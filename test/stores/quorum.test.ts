@@ -97,20 +97,23 @@ describe('requests to the databases', () => {
     expect(writes).not.toHaveBeenCalled()
   })
 
-  test.each([170, 400])('and for one that is %i ms away, once it has heard from it', async (oneWayMs) => {
+  test.each([
+    [170, 'at once'],
+    [400, 'once it has heard from it'],
+  ])('and for one that is %i ms away, %s', async (oneWayMs, when) => {
     const world = new World()
     const runtime = world.client()
     const [a, b, c] = ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows, MemoryRows]
     await world.run(quorumRows([a, down('b'), c], { runtime }).swap('k', undefined, { ...row(world.now), untilMs: EVER }))
     const rows = quorumRows([a, { ...down('b'), load: (key) => b.load(key) }, far(c, runtime, oneWayMs)], { runtime })
-    await world.run(rows.load('another'))
+    if (when !== 'at once') await world.run(rows.load('another'))
     await world.advance(1000)
     const writes = vi.spyOn(a, 'swap')
     expect((await world.run(rows.load('k'))).row).toBeDefined()
     expect(writes).not.toHaveBeenCalled()
   })
 
-  test('for one that hangs it waits a third of a second, however long a request may take, and a list not at all', async () => {
+  test('for one that hangs it waits half a second, however long a request may take, and a list not at all', async () => {
     const world = new World()
     const runtime = world.client()
     const [a, b, c] = ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows, MemoryRows]
@@ -122,7 +125,7 @@ describe('requests to the databases', () => {
       await world.run(Promise.resolve(work))
       return world.now - sinceMs
     }
-    expect(await tookMs(rows.load('read'))).toBeLessThan(400)
+    expect(await tookMs(rows.load('read'))).toBeLessThan(600)
     expect(await tookMs(rows.list?.({ prefix: 'listed', from: undefined, most: 10 }))).toBeLessThan(100)
   })
 

@@ -113,7 +113,7 @@ function checkMembers(members: readonly Rows[]): void {
 }
 
 /** A round trip to another continent. No more without a reason, for the member may hang, and a result may be waiting for this look. */
-const FAR_MS = 300
+const FAR_MS = 500
 /** Of a member's last request: some rows take two round trips. */
 const SLOWER = 3
 const MAX_REMEMBERED = 1000
