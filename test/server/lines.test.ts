@@ -102,7 +102,9 @@ test('a client whose calls end before it would ask the others does not stay with
   const dead = createServer((socket) => socket.on('error', () => undefined).resume()).listen(0, '127.0.0.1')
   onTestFinished(() => void dead.close())
   await once(dead, 'listening')
-  const store = patientStore(`127.0.0.1:${(dead.address() as AddressInfo).port},${await leaderOfTwo()}`, SECRET)
+  const servers = [`127.0.0.1:${(dead.address() as AddressInfo).port}`, await leaderOfTwo()]
+  // It leaves after so long a silence.
+  const store = raftStore({ servers, secret: SECRET, requestTimeoutMs: 3000, totalTimeoutMs: 120_000 })
   await expect.poll(() => store.read(lockKey('a'), { timeoutMs: 120 }).catch(String), { interval: 100 }).toBeUndefined()
 })
 

@@ -1,11 +1,12 @@
-import { PGlite } from '@electric-sql/pglite'
 import { withIdempotency } from 'alonce'
 import { postgresTable } from 'alonce/postgres'
 import { type Rows, rowStore } from 'alonce/rows'
+import pg from 'pg'
 import { expect, onTestFinished, test } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
 import { statements } from '../../lib/stores/postgres/sql.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
+import { serverMissing, serverUrl } from '../support/servers.ts'
 import { World } from '../support/world.ts'
 
 /** How many purges 4,000 payments in 20 seconds bring. */
@@ -57,14 +58,18 @@ test('no purge begins after a result: Lambda would freeze it half-way, with a co
   expect(purges.after).toBe(0)
 })
 
-test('I11 a purge reads no whole table of PostgreSQL, though its statistics still count rows that were purged', async () => {
-  const database = await PGlite.create()
-  onTestFinished(() => database.close())
-  await database.exec(`${postgresTable()};
-    INSERT INTO alonce (key, version, body, purge_at)
+test.skipIf(serverMissing('postgres'))(
+  'I11 a purge reads no whole table of PostgreSQL, though its statistics still count rows that were purged',
+  async () => {
+    const database = new pg.Client(serverUrl('postgres'))
+    await database.connect()
+    onTestFinished(() => database.end())
+    await database.query(`BEGIN; ${postgresTable('planned')};
+    INSERT INTO planned (key, version, body, purge_at)
       SELECT n, 1, '', now() + (n * 7919 % 100 - 20) * interval '1 hour' FROM generate_series(1, 30000) n;
-    ANALYZE alonce;
-    DELETE FROM alonce WHERE purge_at < now()`)
-  const plan = await database.query(`EXPLAIN ${statements('alonce').purge}`, [100, 'tag'])
-  expect(JSON.stringify(plan.rows)).not.toContain('Seq Scan')
-})
+    ANALYZE planned;
+    DELETE FROM planned WHERE purge_at < now()`)
+    const plan = await database.query(`EXPLAIN ${statements('planned').purge}`, [100, 'tag'])
+    expect(JSON.stringify(plan.rows)).not.toContain('Seq Scan')
+  },
+)
