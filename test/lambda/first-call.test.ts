@@ -64,7 +64,7 @@ describe.skipIf(dynamodbMissing)('a function with 128 MB', () => {
   })
 
   /** Calls a new environment, whose processor is cut when the call begins. */
-  async function firstCall(warmUp: boolean): Promise<{ readonly sent: readonly string[]; readonly cpuMs: number }> {
+  async function firstCall(warmUp: boolean, isCut = true): Promise<{ readonly sent: readonly string[]; readonly cpuMs: number }> {
     const sent: string[] = []
     const latest = new Map<string, Stay>()
     const network: Network = async ({ step }, forward) => {
@@ -88,7 +88,7 @@ describe.skipIf(dynamodbMissing)('a function with 128 MB', () => {
         const proxy = await startDynamodbProxy(String(localConfig().endpoint), network)
         return { variables: { [DYNAMODB]: proxy.endpoint }, close: () => proxy.close() }
       },
-      onStart: (environment) => void throttle(environment, () => isOver),
+      onStart: (environment) => void throttle(environment, () => isOver || !isCut),
     })
     functions.push(fn)
     const id = randomUUID()
@@ -99,10 +99,14 @@ describe.skipIf(dynamodbMissing)('a function with 128 MB', () => {
     return { sent, cpuMs: (outcome as { readonly value: { readonly cpuMs: number } }).value.cpuMs }
   }
 
-  test('O6 the first call of an environment writes once each, and takes less than a second', async () => {
-    // Processor time, not the clock, and the least of three: this machine may be shared.
-    const calls = [await firstCall(true), await firstCall(true), await firstCall(true)]
+  test('O6 the first call of an environment takes less than a second', async () => {
+    // Processor time, not the clock, and the least of three: this machine may be shared. Not cut: our signals would add a third.
+    const calls = [await firstCall(true, false), await firstCall(true, false), await firstCall(true, false)]
     expect(Math.min(...calls.map(({ cpuMs }) => cpuMs)) / SHARE).toBeLessThan(1000)
+  })
+
+  test('O6 the first call of an environment writes once each', async () => {
+    const calls = [await firstCall(true), await firstCall(true), await firstCall(true)]
     // What time it is, asked while the environment starts; the begin; the completion.
     expect(calls.map(({ sent }) => sent)).toContainEqual(['GetItem', 'PutItem', 'UpdateItem'])
     for (const { sent } of calls) expect(writesOf(sent)).toEqual(['PutItem', 'UpdateItem'])
