@@ -57,7 +57,7 @@ export async function completeInTransaction(
     }
     lease.resume()
     // The function may try again at once, and no timer would fire in between.
-    await lease.renewIfDue()
+    lease.renewIfDue()
     throw error
   }
 }

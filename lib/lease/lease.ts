@@ -176,10 +176,11 @@ export class Lease {
     return this.#inFlight
   }
 
-  /** Never throws: an event reports a failure. A lease that is not trusted any more is left to the next tick. */
-  async renewIfDue(): Promise<void> {
+  /** In the background: an event reports a failure. A lease that is not trusted any more is left to the next tick. */
+  renewIfDue(): void {
     const now = this.#now()
-    if (now.monotonic >= this.#renewAtMs && this.usableMs(now) > 0) await this.renew().catch(() => undefined)
+    const isDue = this.#inFlight === undefined && now.monotonic >= this.#renewAtMs
+    if (isDue && this.usableMs(now) > 0) this.renew().catch(() => undefined)
   }
 
   /** The one that is under way. */
@@ -261,13 +262,17 @@ export class Lease {
   }
 
   #take(reply: Renewal, timing: Timing): void {
-    if (this.isClosed) return
-    if (reply.outcome === 'lost' || reply.outcome === 'uncertain') throw this.lose(reply.outcome)
+    if (this.#end) return
+    if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {
+      if (this.#isPaused) return
+      throw this.lose(reply.outcome)
+    }
+    // Also in a pause, which may end.
     this.#expiresAtMs = Math.max(this.#expiresAtMs, reply.expiresAtMs)
     this.#failures = 0
     this.#unansweredSinceMs = undefined
     this.#renewAtMs = timing.startedAt.monotonic + this.#held.leaseMs / 3
-    this.#held.report('renewed', timing.elapsed())
+    if (!this.#isPaused) this.#held.report('renewed', timing.elapsed())
   }
 
   /** An outage is no reason to give up before the lease's end: back off, and try again, sooner as the end comes near. */

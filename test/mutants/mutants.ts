@@ -395,8 +395,8 @@ const bugs = {
     },
     {
       name: 'a late answer to a renewal counts for the end of the lease',
-      find: 'if (this.isClosed) return\n    if (reply.outcome',
-      replace: 'if (reply.outcome',
+      find: "if (this.#end) return\n    if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {\n      if (this.#isPaused) return",
+      replace: "if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {",
     },
     {
       name: 'a lease is not renewed',

@@ -480,6 +480,23 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(await s.world.run(first)).toEqual({ value: 'paid' })
   })
 
+  test('I34 a refusal does not wait for the renewal that is due: the function may need its time for something else', async () => {
+    const s = await effectsStage()
+    const a = await s.actorAtWork()
+    const refusing = transacting(a, async () => {
+      await sleep(a.client.timer, LEASE / 2)
+      throw new AlonceError('CONFIG_INVALID', 'No such table.')
+    })
+    const execute: Store['execute'] = (command, more) =>
+      command.type === 'once.extend' ? new Promise(() => undefined) : a.store.execute(command, more)
+    const call = withIdempotency({ ...options(a), store: { ...refusing, execute } }, async (operation) => {
+      const sinceMs = s.world.now
+      await outcome(operation.transact([s.accounts.add('alice', 5)], 'paid'))
+      return s.world.now - sinceMs
+    })
+    expect(await Promise.race([call, s.world.advance(LEASE)])).toBe(LEASE / 2)
+  })
+
   test('I34 no answer at all, though it was applied: the caller is told, and duplicates get what counts', async () => {
     const s = await effectsStage()
     const [a, b] = [s.actor(), s.actor()]
