@@ -25,10 +25,12 @@ export function onceKey(operation: string, parts: KeyParts): RecordKey {
 }
 
 /** What `fetch` and templates make of a value that holds no key: all such requests would be one. */
-const ACCIDENT = /^(?:undefined|null|NaN|Invalid [Dd]ate\w*|(?:\[object [\w ]+\][, ]*)+)$|\[object Promise\]/
+const ACCIDENT = /^(?:undefined|null|NaN|Invalid [Dd]ate\w*|(?:\[object [\w ]+\][, ]*)+)$/
+const PROMISE = '[object Promise]'
 
 /** The same for a key that comes by HTTP, from Python and Go too. */
-export const isAccident = (key: string): boolean => ACCIDENT.test(key) || key === 'None' || key === '<nil>'
+export const isAccident = (key: string): boolean =>
+  ACCIDENT.test(key) || key.includes(PROMISE) || key === 'None' || key === '<nil>'
 
 function canonicalParts(key: KeyPart): string {
   const text = canonicalKey(
@@ -37,6 +39,8 @@ function canonicalParts(key: KeyPart): string {
   // What decoders put in place of any bytes that are no UTF-8: many ids would be one.
   if (text.includes('\uFFFD'))
     throw new AlonceError('KEY_INVALID', "A key may not contain U+FFFD: take toString('hex') of bytes.")
+  if (text.includes(PROMISE))
+    throw new AlonceError('KEY_INVALID', `A key or scope has ${PROMISE} in its text: await what it is made of.`)
   return text
 }
 
@@ -64,9 +68,17 @@ export function payloadJson(payload: unknown): string {
   const values = payload && (Array.isArray(payload) || isPlain(payload)) ? Object.values(payload) : [payload]
   if (values.length > 0 && values.every((value) => value === undefined))
     emitWarning('alonce: fingerprint gave nothing but undefined, which is the same for all payloads')
-  if (typeof payload === 'string' && /\[object (?:Object|Promise)\]/.test(payload))
-    emitWarning('alonce: fingerprint gave a text with an object or a promise in it, which is the same for all: return the values')
+  if (typeof payload === 'string') warnOfObject(payload)
   return json
+}
+
+/** Each is told once: a client's own text may hold it too. */
+const untold = /* @__PURE__ */ new Set(['Object', 'Promise', 'ReadableStream', 'ArrayBuffer'])
+
+function warnOfObject(text: string): void {
+  for (const name of untold)
+    if (text.includes(`[object ${name}]`) && untold.delete(name))
+      emitWarning(`alonce: fingerprint gave a text with [object ${name}], which is the same for all payloads: return the values`)
 }
 
 /**

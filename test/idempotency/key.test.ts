@@ -16,11 +16,12 @@ test('an array in a fingerprint counts by its elements, whatever its iterator yi
 test.each([
   ['ann:[object Object]', 1],
   ['v1:[object Promise]', 1],
+  ['/pay:[object ReadableStream]', 1],
   ['ann:1250', 0],
   [{ memo: '[object Object]' }, 0],
-])('a fingerprint that a template has made of an object is warned of: %j', (payload, warnings) => {
+])('a fingerprint that a template has made of an object is warned of, once: %j', (payload, warnings) => {
   using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
-  fingerprintOf(payload)
+  for (const _ of [1, 2]) fingerprintOf(payload)
   expect(warn).toHaveBeenCalledTimes(warnings)
 })
 
@@ -39,7 +40,6 @@ describe('the record’s key', () => {
     { key: String([1].values()) },
     { key: ['ann', String(new Date('31.12.2026'))] },
     { key: 'k', scope: 'undefined' },
-    { key: 'k', scope: 'user:[object Promise]' },
     { key: 'k', scope: ['eu', 'null'] },
   ])('I20 is missing where a part or the scope is such a text: %j', (parts) => {
     expect(() => onceKey('charge', parts)).toThrow(expect.objectContaining({ code: 'KEY_MISSING' }))
@@ -48,6 +48,14 @@ describe('the record’s key', () => {
   test.each(['undefined', 'null'])('I20 is missing where a client has made the text "%s" of it', (key) => {
     expect(() => onceKey('charge', { key })).toThrow(expect.objectContaining({ code: 'KEY_MISSING' }))
   })
+
+  test.each([{ key: '[object Promise]:p1' }, { key: 'k', scope: 'user:[object Promise]' }, { key: { id: '[object Promise]' } }])(
+    'I20 with a promise in its text is refused; not as missing, which may run unprotected: %j',
+    (parts) => {
+      const refusal = { code: 'KEY_INVALID', message: expect.stringContaining('await') }
+      expect(() => onceKey('charge', parts)).toThrow(expect.objectContaining(refusal))
+    },
+  )
 
   test('I20 bytes that were read as text are refused: other bytes give the same text', () => {
     const [one, other] = [Buffer.from([0, 128]), Buffer.from([0, 129])]

@@ -849,9 +849,13 @@ test('in format 2.0, the query counts also if a parser has kept only its paramet
 })
 
 describe.each([{ 'x-middleware-next': '1' }, { 'x-middleware-rewrite': 'https://shop.example/pay' }])('%j', (headers) => {
-  test('from a proxy of Next.js is refused, and not stored: the route would run after each replay', async () => {
-    const proxy = fetchIdempotency(async () => new Response(null, { headers }), options())
-    for (const _ of [1, 2]) await expect(proxy(post())).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'handler' })
+  test.each([200, 202])('from a proxy of Next.js (%i) is refused, and neither replayed nor made again', async (status) => {
+    const handle = vi.fn(async () => new Response(null, { status, headers }))
+    const proxy = fetchIdempotency(handle, options())
+    await expect(proxy(post())).rejects.toMatchObject({ code: 'CONFIG_INVALID', message: expect.stringContaining('Next.js') })
+    const again = await proxy(post())
+    expect([again.status, [...again.headers.keys()].join()]).toEqual([500, expect.not.stringContaining('x-middleware')])
+    expect(handle).toHaveBeenCalledOnce()
   })
 
   test.each([

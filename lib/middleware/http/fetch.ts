@@ -1,5 +1,5 @@
 import { checkOnce, readable } from '../../check.ts'
-import { AlonceError, configInvalid } from '../../errors.ts'
+import { AlonceError } from '../../errors.ts'
 import { leasesAround } from '../../lease/around.ts'
 import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
@@ -35,7 +35,7 @@ export function fetchIdempotency<A extends unknown[]>(
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
     // All payments would look alike.
     if (isCompared && isEmptied(seen.request)) throw wasRead('Let no parser run before it, such as express.json().')
-    return exchange(settings, { asked: seen, context, around, answers, run: async () => final(await run()) })
+    return exchange(settings, { asked: seen, context, around, answers, run })
   }
 }
 
@@ -54,14 +54,6 @@ async function requestOf(request: Request): Promise<HttpRequest> {
       return value === null ? [] : [value]
     },
   }
-}
-
-/** `NextResponse.next()` and `.rewrite()` tell the host to run the route afterwards, and so would each replay. */
-function final(answer: Response): Response {
-  const passesOn = ['x-middleware-next', 'x-middleware-rewrite'].some((name) => answer?.headers?.has?.(name))
-  // Not what such a server has answered: that may have these headers too, and there the route has run.
-  if (!passesOn || answer.url || answer.status !== 200 || answer.body) return answer
-  throw configInvalid('handler', 'passes the request on, as a proxy or middleware of Next.js does. Wrap the route’s own handler.')
 }
 
 /** A `Request` of these two methods never has a body. */
@@ -104,7 +96,18 @@ const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
 /** `Response.error()` has the status 0, which no server can send. A handler in JavaScript may return nothing. */
 const statusOf = (answer: Response): number => (answer?.status === 0 ? 502 : answer?.status)
 
+/**
+ * `NextResponse.next()` and `.rewrite()` tell the host to run the route afterwards, and so would each replay. What such a server has
+ * answered may have these headers too, but it has a URL, or a body unless its status allows none.
+ */
+const passesOn = (answer: Response): boolean =>
+  ['x-middleware-next', 'x-middleware-rewrite'].some((name) => answer.headers.has(name)) &&
+  !answer.url &&
+  !answer.body &&
+  answer.status !== 204
+
 async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ readonly kept: Kept } | 'streams'> {
+  if (passesOn(answer)) return 'streams'
   if (answer.headers.get('content-type')?.toLowerCase().startsWith('text/event-stream')) {
     await answer.body?.cancel()
     return 'streams'
