@@ -238,7 +238,7 @@ export async function raiseFences(session: Session, { yes }: { readonly yes?: bo
   session.print({ records, fence }, `Raised to ${fence}: the fences of ${records} record${records === 1 ? '' : 's'}.\n`)
   if (records === 0)
     session.note(
-      'There is no record here. If you have restored a backup, it is not in this store: every duplicate would run again.',
+      'No fence was raised. After a restore, see with "alonce ls --state completed" that its records are in this store.',
     )
   return STATUS.done
 }

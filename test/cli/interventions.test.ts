@@ -309,7 +309,7 @@ test.skipIf(dynamodbMissing)('alonce fences raise says so if it finds no record:
   const tableName = `restored-${randomUUID()}`
   await createTable({ tableName, client })
   const cli = new Cli(await program(), tableName, 'shop')
-  expect((await cli.run('fences', 'raise', '--yes')).err).toContain('no record')
+  expect((await cli.run('fences', 'raise', '--yes')).err).toContain('No fence was raised')
   await cli.write('lock/job', lockRecord())
-  expect((await cli.run('fences', 'raise', '--yes')).err).not.toContain('no record')
+  expect((await cli.run('fences', 'raise', '--yes')).err).not.toContain('No fence was raised')
 })

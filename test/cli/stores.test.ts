@@ -387,19 +387,22 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(redis.url)).toMatchObject({ 'redis.maxmemory': { severity: 'error' } })
   })
 
-  test.skipIf(serverMissing('redis')).each([
-    ['noeviction', 'warning'],
-    ['allkeys-lru', undefined],
-  ])('Redis: a memory that is nearly full, with %s', async (policy, severity) => {
-    const redis = await startRedis(['--maxmemory-policy', policy, '--appendonly', 'no'])
-    onTestFinished(() => redis.stop())
-    const client = new Redis(redis.url)
-    onTestFinished(() => client.disconnect())
-    await client.setrange('filling', 20_000_000, 'x')
-    const used = Number(/used_memory:(\d+)/.exec(await client.info('memory'))?.[1])
-    await client.config('SET', 'maxmemory', Math.round(used / 0.95))
-    expect((await wrongWith(redis.url))['redis.maxmemory']?.severity).toBe(severity)
-  })
+  test.skipIf(serverMissing('redis')).each(['noeviction', 'allkeys-lru'])(
+    'Redis: a memory that is nearly full, with %s',
+    async (policy) => {
+      const redis = await startRedis(['--maxmemory-policy', policy, '--appendonly', 'no'])
+      onTestFinished(() => redis.stop())
+      const client = new Redis(redis.url)
+      onTestFinished(() => client.disconnect())
+      await client.setrange('filling', 20_000_000, 'x')
+      const used = Number(/used_memory:(\d+)/.exec(await client.info('memory'))?.[1])
+      await client.config('SET', 'maxmemory', Math.round(used / 0.95))
+      expect((await wrongWith(redis.url))['redis.maxmemory']).toMatchObject({
+        severity: 'warning',
+        remedy: expect.stringContaining('Raise maxmemory'),
+      })
+    },
+  )
 
   test.skipIf(serverMissing('postgres'))(
     'PostgreSQL: a table of that name in another schema, which another role may take',

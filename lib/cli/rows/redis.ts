@@ -88,12 +88,19 @@ function eviction(info: Info): Finding {
   }
 }
 
-/** A little below the limit too: results are refused before it is reached. A server that evicts has the finding about its policy. */
+/** A little below the limit too: results are refused before it is reached. Also where it evicts: it is told to stop that. */
 function fullMemory(info: Info): readonly Finding[] {
   const [used, most] = [Number(info.get('used_memory')), Number(info.get('maxmemory'))]
-  if (info.get('maxmemory_policy')?.startsWith('allkeys') || !(most > 0 && used >= 0.9 * most)) return []
-  const found = `${Math.floor((100 * used) / most)} % of maxmemory is in use: a full Redis takes no calls, and no results`
-  return [{ check: 'redis.maxmemory', severity: used >= most ? 'error' : 'warning', found, remedy: 'Raise maxmemory.' }]
+  if (!(most > 0 && used >= 0.9 * most)) return []
+  const found = `${Math.floor((100 * used) / most)} % of maxmemory is in use: with noeviction, a full Redis takes no calls, and no results`
+  return [
+    {
+      check: 'redis.maxmemory',
+      severity: used >= most ? 'error' : 'warning',
+      found,
+      remedy: 'Raise maxmemory, before you change its policy.',
+    },
+  ]
 }
 
 const writableReplica = (info: Info): Finding => ({
