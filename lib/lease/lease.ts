@@ -176,11 +176,12 @@ export class Lease {
     return this.#inFlight
   }
 
-  /** In the background: an event reports a failure. A lease that is not trusted any more is left to the next tick. */
+  /** In the background, and only if it can lengthen the lease. One that is not trusted any more is left to the next tick. */
   renewIfDue(): void {
     const now = this.#now()
     const isDue = this.#inFlight === undefined && now.monotonic >= this.#renewAtMs
-    if (isDue && this.usableMs(now) > 0) this.renew().catch(() => undefined)
+    const endsFirst = this.recordLeftMs(now) < this.#held.limit.workLeftMs(now)
+    if (isDue && endsFirst && this.leftMs(now) > 0) this.renew().catch(() => undefined)
   }
 
   /** The one that is under way. */
@@ -278,12 +279,12 @@ export class Lease {
   /** An outage is no reason to give up before the lease's end: back off, and try again, sooner as the end comes near. */
   #postpone(error: unknown, firstSentAtMs: number, timing: Timing): void {
     if (!isAlonceError(error) || error.maybeApplied !== false) this.#unansweredSinceMs = firstSentAtMs
-    if (this.isClosed) return
+    if (this.#end) return
     const { leaseMs, store, report } = this.#held
     const mostMs = Math.min(leaseMs / 6, FIRST_RETRY_MS + this.leftMs() / 3)
     const pauseMs = backOffMs(store.runtime.random, this.#failures++, [FIRST_RETRY_MS, mostMs])
     this.#renewAtMs = this.#now().monotonic + pauseMs
-    report('renewal-failed', { code: isAlonceError(error) ? error.code : undefined, ...timing.elapsed() })
+    if (!this.#isPaused) report('renewal-failed', { code: isAlonceError(error) ? error.code : undefined, ...timing.elapsed() })
   }
 
   #arm(now: ClockReading): void {

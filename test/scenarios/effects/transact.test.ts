@@ -497,6 +497,32 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(await Promise.race([call, s.world.advance(LEASE)])).toBe(LEASE / 2)
   })
 
+  test.each([
+    ['back off when they fail', undefined, 15],
+    ['are not sent if the invocation ends before the lease', 0.9 * LEASE, 0],
+  ])('I34 renewals between repeated transactions %s', async (_what, invocationMs, most) => {
+    const s = await effectsStage()
+    const a = await s.actorAtWork()
+    const refusing = transacting(a, async () => {
+      await sleep(a.client.timer, 10)
+      throw new AlonceError('CONFIG_INVALID', 'No such table.')
+    })
+    let renewals = 0
+    const execute: Store['execute'] = async (command, more) => {
+      if (command.type !== 'once.extend') return a.store.execute(command, more)
+      renewals++
+      await sleep(a.client.timer, 1)
+      throw new AlonceError('STORE_UNAVAILABLE', 'Throttled.', { maybeApplied: false })
+    }
+    const context = invocationMs === undefined ? undefined : s.lambda(invocationMs)
+    const call = withIdempotency({ ...options(a), store: { ...refusing, execute }, context }, async (operation) => {
+      for (const untilMs = s.world.now + LEASE / 2; s.world.now < untilMs; ) await outcome(operation.transact([], 'paid'))
+    })
+    await s.world.run(call)
+    expect(renewals).toBeLessThanOrEqual(most)
+    expect(renewals > 0).toBe(most > 0)
+  })
+
   test('I34 no answer at all, though it was applied: the caller is told, and duplicates get what counts', async () => {
     const s = await effectsStage()
     const [a, b] = [s.actor(), s.actor()]
