@@ -848,9 +848,15 @@ test('in format 2.0, the query counts also if a parser has kept only its paramet
   ])
 })
 
-describe.each([{ 'x-middleware-next': '1' }, { 'x-middleware-rewrite': 'https://shop.example/pay' }])('%j', (headers) => {
-  test.each([200, 202])('from a proxy of Next.js (%i) is refused, and neither replayed nor made again', async (status) => {
-    const handle = vi.fn(async () => new Response(null, { status, headers }))
+describe('Next.js', () => {
+  const rewrite = { 'x-middleware-rewrite': 'https://shop.example/pay' }
+
+  test.each([
+    { status: 200, headers: { 'x-middleware-next': '1' } },
+    { status: 202, headers: { 'x-middleware-next': '1' } },
+    { status: 200, headers: rewrite },
+  ])('a proxy that passes on is refused, and neither replayed nor run again: %j', async (init) => {
+    const handle = vi.fn(async () => new Response(null, init))
     const proxy = fetchIdempotency(handle, options())
     await expect(proxy(post())).rejects.toMatchObject({ code: 'CONFIG_INVALID', message: expect.stringContaining('Next.js') })
     const again = await proxy(post())
@@ -860,9 +866,11 @@ describe.each([{ 'x-middleware-next': '1' }, { 'x-middleware-rewrite': 'https://
 
   test.each([
     [200, 'paid'],
+    [201, null],
     [204, null],
-  ])('in a %i that such a server has sent is stored: there the route has run', async (status, body) => {
-    const handle = vi.fn(async () => new Response(body, { status, headers }))
+    [303, null],
+  ])('a %i that such a server has sent after a rewrite is stored: there the route has run', async (status, body) => {
+    const handle = vi.fn(async () => new Response(body, { status, headers: rewrite }))
     const pay = fetchIdempotency(handle, options())
     for (const _ of [1, 2]) expect((await pay(post())).status).toBe(status)
     expect(handle).toHaveBeenCalledOnce()

@@ -98,13 +98,12 @@ const statusOf = (answer: Response): number => (answer?.status === 0 ? 502 : ans
 
 /**
  * `NextResponse.next()` and `.rewrite()` tell the host to run the route afterwards, and so would each replay. What such a server has
- * answered may have these headers too, but it has a URL, or a body unless its status allows none.
+ * answered after a rewrite has that header too: it mostly has a URL, a body or another status.
  */
 const passesOn = (answer: Response): boolean =>
-  ['x-middleware-next', 'x-middleware-rewrite'].some((name) => answer.headers.has(name)) &&
+  (answer.headers.has('x-middleware-next') || (answer.headers.has('x-middleware-rewrite') && answer.status === 200)) &&
   !answer.url &&
-  !answer.body &&
-  answer.status !== 204
+  !answer.body
 
 async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ readonly kept: Kept } | 'streams'> {
   if (passesOn(answer)) return 'streams'
