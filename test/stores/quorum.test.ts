@@ -23,7 +23,7 @@ import { serverMissing } from '../support/servers.ts'
 import { World } from '../support/world.ts'
 
 const DAY_MS = 86_400_000
-const three = (): MemoryRows[] => ['a', 'b', 'c'].map((name) => new MemoryRows(Date.now, name))
+const three = (now = Date.now): MemoryRows[] => ['a', 'b', 'c'].map((name) => new MemoryRows(now, name))
 const row = (version: number, more: Partial<Row> = {}): Row => ({ version, body: `of ${version}`, purgeAtMs: undefined, ...more })
 
 /** Whatever it is asked, it fails like this. */
@@ -111,6 +111,50 @@ describe('requests to the databases', () => {
     const writes = vi.spyOn(a, 'swap')
     expect((await world.run(rows.load('k'))).row).toBeDefined()
     expect(writes).not.toHaveBeenCalled()
+  })
+
+  test('beside a full member, the look after a pause waits for the far one: no round is sent that it must refuse', async () => {
+    const world = new World()
+    const runtime = world.client()
+    const [a, b, c] = three(() => world.now) as [MemoryRows, MemoryRows, MemoryRows]
+    const full = { ...down('b'), load: (key: string) => b.load(key) }
+    const first = row(world.now)
+    await world.run(quorumRows([a, full, c], { runtime }).swap('k', undefined, { ...first, untilMs: EVER }))
+    const promiseToRival = (now = c.peek('k') as Row) =>
+      c.swap('k', now.version, { ...now, version: now.version + 1, untilMs: EVER })
+    const applied: unknown[] = []
+    const contested: Rows = {
+      name: 'c',
+      load: (key) => c.load(key),
+      swap: async (...swap) => {
+        if (applied.length === 0) await promiseToRival()
+        const answer = await c.swap(...swap)
+        if (applied.push(answer.applied) <= 2) await promiseToRival()
+        return answer
+      },
+    }
+    const rows = quorumRows([a, full, far(contested, runtime)], { runtime })
+    await world.run(rows.swap('k', first.version, { ...row(first.version + 1), untilMs: EVER }))
+    expect(applied).toEqual([false, false, true, true])
+  })
+
+  test('a swap that finds the row changed after its pause asks for no more promises: they would void the winner’s', async () => {
+    const world = new World()
+    const runtime = world.client()
+    const [a, b] = three(() => world.now) as [MemoryRows, MemoryRows]
+    const winner = quorumRows([a, b, down('c')], { runtime })
+    let swaps = 0
+    const locked: Rows = {
+      name: 'b',
+      load: (key) => b.load(key),
+      swap: async (key) => {
+        const seen = await b.load(key)
+        if (++swaps === 2) await winner.swap(key, undefined, { ...row(world.now + 1), untilMs: EVER })
+        return { ...seen, applied: false }
+      },
+    }
+    const lost = quorumRows([a, locked, down('c')], { runtime }).swap('k', undefined, { ...row(world.now), untilMs: EVER })
+    expect([(await world.run(lost)).applied, swaps]).toEqual([false, 2])
   })
 
   test('for one that hangs it waits half a second, however long a request may take, and a list not at all', async () => {

@@ -163,27 +163,35 @@ export class Proposer {
   }
 
   /** What there is, in one round trip. `undefined`: no majority agrees, for a change is under way or was left half done. */
-  async read(inDoubt = false, patienceMs: number = PATIENCE_MS): Promise<Seen | undefined> {
+  async read(patienceMs: number = PATIENCE_MS): Promise<Seen | undefined> {
+    const found = await this.#look(new Change(undefined), patienceMs)
+    return found && { row: found.row, now: found.now }
+  }
+
+  async #look(change: Change, patienceMs: number): Promise<Swapped | undefined> {
     const asked = this.#acceptors.map((acceptor) => acceptor.read())
-    const { answers } = await this.#hear(asked, inDoubt, { patienceMs })
-    const agreed = chosen(answers, this.#quorum.majority)
-    return agreed && { row: this.#living(agreed), now: hull(answers) }
+    return this.#outcome(change, (await this.#hear(asked, change.inDoubt, { patienceMs })).answers)
   }
 
   /** `since`: our clocks before the caller's first look at the key. @throws AlonceError */
   async change(swap: Swap | undefined, since: ClockReading): Promise<Swapped> {
     const { runtime, ages, name } = this.#quorum
     const change = new Change(swap)
+    let roundMs = 0
     for (let round = 0; round < MAX_ROUNDS; round++) {
       // The first refusal only tells what there is. After the second, somebody else is at work: let them finish, then look again.
       if (round > 1) {
         await sleep(runtime.timer, backOffMs(runtime.random, round - 2, CROWD_MS))
-        await this.read(change.inDoubt)
+        // Whom the last round needed, the next one needs. Unheard, that member would refuse it, and it would only void the rounds of others.
+        const found = await this.#look(change, Math.max(PATIENCE_MS, 2 * roundMs))
+        if (found) return found
       }
       // Who has slept must not begin anew: what the first try did may be forgotten by now, and would be done twice.
       if (longest(since, readClock(runtime.clock)) > ages.ballotMs) break
+      const begunAtMs = runtime.clock.monotonic()
       const outcome = await this.#round(change, PATIENCE_MS * 2 ** round)
       if (outcome) return outcome
+      roundMs = runtime.clock.monotonic() - begunAtMs
     }
     throw unanswered(name, new Error('Others kept changing the row'), change.inDoubt)
   }
