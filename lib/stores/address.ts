@@ -158,8 +158,17 @@ function partsOf(text: string, own: readonly string[], others: readonly string[]
   return {
     url: rest.length === 0 ? before : `${before}?${rest.join('&')}`,
     place: before.slice(before.indexOf(':') + 1),
-    own: Object.fromEntries(new URLSearchParams(pairs.filter((pair) => own.includes(nameOf(pair))).join('&'))),
+    own: valuesOf(new URLSearchParams(pairs.filter((pair) => own.includes(nameOf(pair))).join('&'))),
   }
+}
+
+/** They say where the records are: in another place, everything would run again. */
+function valuesOf(parameters: URLSearchParams): Parts['own'] {
+  for (const [name, value] of parameters) {
+    if (value === '') throw invalid(`has no value for "${name}". Is an environment variable not set?`)
+    if (parameters.getAll(name).length > 1) throw invalid(`has the parameter "${name}" twice. Give it once.`)
+  }
+  return Object.fromEntries(parameters)
 }
 
 /** `postgres://db.example.com:5432/shop`: without user and password. */
