@@ -1,7 +1,7 @@
 import { isPlain } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
-import { canonicalKey, escapePart, type KeyPart } from '../records/key.ts'
+import { canonicalKey, escapePart, type KeyPart, PROMISE } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
 import { sha256 } from '../runtime.ts'
 import { isHollow, nameOf } from './result-encoding.ts'
@@ -26,7 +26,6 @@ export function onceKey(operation: string, parts: KeyParts): RecordKey {
 
 /** What `fetch` and templates make of a value that holds no key: all such requests would be one. */
 const ACCIDENT = /^(?:undefined|null|NaN|Invalid [Dd]ate\w*|(?:\[object [\w ]+\][, ]*)+)$/
-const PROMISE = '[object Promise]'
 
 /** The same for a key that comes by HTTP, from Python and Go too. */
 export const isAccident = (key: string): boolean =>
@@ -39,8 +38,6 @@ function canonicalParts(key: KeyPart): string {
   // What decoders put in place of any bytes that are no UTF-8: many ids would be one.
   if (text.includes('\uFFFD'))
     throw new AlonceError('KEY_INVALID', "A key may not contain U+FFFD: take toString('hex') of bytes.")
-  if (text.includes(PROMISE))
-    throw new AlonceError('KEY_INVALID', `A key or scope has ${PROMISE} in its text: await what it is made of.`)
   return text
 }
 

@@ -15,6 +15,8 @@ export type KeyPart =
 const MAX_CANONICAL_CHARS = 65_536
 const MAX_DEPTH = 32
 const MAX_NAME_BYTES = 1024
+/** What a template makes of every promise. */
+export const PROMISE = '[object Promise]'
 
 /**
  * Canonical text of a key: equal for equal values whatever the order of an object's members, different for any two
@@ -30,6 +32,8 @@ export function canonicalKey(key: KeyPart): string {
       `A key may have at most ${MAX_CANONICAL_CHARS} characters, this one has ${text.length}. Use an id, not the payload.`,
     )
   }
+  if (text.includes(PROMISE))
+    throw new AlonceError('KEY_INVALID', `A key or scope has ${PROMISE} in its text: await what it is made of.`)
   return text
 }
 

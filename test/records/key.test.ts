@@ -132,3 +132,7 @@ function codeOf(action: () => unknown): string | undefined {
     return isAlonceError(error) ? error.code : String(error)
   }
 }
+
+test('L23 a lock with a promise in its name is refused: all accounts would share it, and skip each other’s work', () => {
+  expect(() => lockName(`account-${Promise.resolve(7)}`)).toThrow(expect.objectContaining({ code: 'KEY_INVALID' }))
+})
