@@ -864,6 +864,12 @@ describe('Next.js', () => {
     expect(handle).toHaveBeenCalledOnce()
   })
 
+  test('so it is where its status would not be stored', async () => {
+    const next = async () => new Response(null, { headers: { 'x-middleware-next': '1' } })
+    const proxy = fetchIdempotency(next, { ...options(), storeWhen: (status) => status === 201 })
+    await expect(proxy(post())).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  })
+
   test.each([
     [200, 'paid'],
     [201, null],

@@ -87,7 +87,7 @@ interface Kept {
 const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
   // Not by its class: some servers replace the global one.
   isAnswer: (value): value is Response => 'bodyUsed' in Object(value) && 'status' in Object(value),
-  status: statusOf,
+  status: (answer) => (passesOn(answer) ? 'streams' : statusOf(answer)),
   keep: (answer) => keep(answer, omitted),
   replay: (kept) => replayed(kept, omitted),
   problem: ({ status, headers, body }) => new Response(body, { status, headers }),
@@ -101,7 +101,7 @@ const statusOf = (answer: Response): number => (answer?.status === 0 ? 502 : ans
  * answered after a rewrite has that header too: it mostly has a URL, a body or another status.
  */
 const passesOn = (answer: Response): boolean =>
-  (answer.headers.has('x-middleware-next') || (answer.headers.has('x-middleware-rewrite') && answer.status === 200)) &&
+  (answer?.headers?.has?.('x-middleware-next') || (answer?.headers?.has?.('x-middleware-rewrite') && answer.status === 200)) &&
   !answer.url &&
   !answer.body
 
