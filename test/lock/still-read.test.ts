@@ -1,6 +1,8 @@
 import { Readable } from 'node:stream'
+import middy from '@middy/core'
 import { expect, test, vi } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
+import { idempotent, locked } from '../../lib/middleware/middy/middlewares.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 
 test.each([
@@ -18,7 +20,13 @@ test.each([
   }
   await withLock(options, run)
   await withIdempotency({ ...options, operation: 'pay' }, run)
-  expect(signals.map(({ aborted }) => aborted)).toEqual([aborts, aborts])
+  await middy()
+    .use(locked(options))
+    .handler(async (_event, { alonce }) => run(alonce.lock))({}, {} as never)
+  await middy()
+    .use(idempotent({ ...options, operation: 'refund', key: () => 'a' }))
+    .handler(async (_event, { alonce }) => run(alonce.operation))({}, {} as never)
+  expect(signals.map(({ aborted }) => aborted)).toEqual(Array(4).fill(aborts))
 })
 
 test('a response is not touched: that of Hono’s adapter would rebuild itself, and lose its later headers', async () => {

@@ -4,6 +4,7 @@ import type { Attempt } from '../../idempotency/attempt.ts'
 import { beginOperation } from '../../idempotency/once.ts'
 import type { Operation } from '../../idempotency/operation.ts'
 import { type IdempotencyOptions, planOf } from '../../idempotency/options.ts'
+import { isStillRead } from '../../lease/ended.ts'
 import type { HeldLock, Lock } from '../../lock/lock.ts'
 import { type LockOptions, lockSettings } from '../../lock/options.ts'
 import { enter, type Protected, settingsFor } from '../../lock/with-lock.ts'
@@ -82,6 +83,7 @@ export function idempotent<TEvent = unknown>(
 async function endAttempt(attempt: Attempt, ending: Ending): Promise<unknown> {
   switch (ending.as) {
     case 'returned':
+      if (isStillRead(ending.value)) attempt.silence()
       return attempt.complete(ending.value)
     case 'threw':
       return attempt.fail(ending.error)
@@ -158,6 +160,7 @@ async function endLock(lock: HeldLock, ending: Ending, request: MiddyRequest): P
   for (const { attempt } of registryOf(request).taken) {
     if (ending.as === 'threw' || (ending.as === 'returned' && attempt?.checkpoints.isAtWork)) await attempt?.checkpoints.settle()
   }
+  if (ending.as === 'returned' && isStillRead(ending.value)) lock.silence()
   if (ending.as === 'still-running') lock.stop()
   else await lock[Symbol.asyncDispose]()
   return ending.as === 'returned' ? ending.value : undefined
