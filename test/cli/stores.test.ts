@@ -136,6 +136,20 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     },
   )
 
+  test.skipIf(missing)('O14 what a restore has lost is held and forgotten again, as its page says', async () => {
+    const { run, store } = await opened()
+    const options = { store, operation: 'charge', key: 'p1', onEvent: () => undefined }
+    const pay = () => withIdempotency(options, (operation) => operation.downstreamKey('charge'))
+    const refunded = await pay()
+    expect((await run('forget', 'charge', 'p1', '--completed', '--reason', 'refunded', '--yes')).status).toBe(0)
+    const unknown = withIdempotency({ ...options, onCrash: 'hold', leaseMs: 2000 }, () => Promise.reject(new Error('Unknown.')))
+    await expect(unknown).rejects.toThrow('Unknown.')
+    await until(async () => JSON.parse((await run('get', 'charge', 'p1', '--json')).out).state === 'stuck')
+    await expect(pay()).rejects.toMatchObject({ code: 'IN_PROGRESS' })
+    await run('retry', 'charge', 'p1', '--reason', 'not paid', '--yes')
+    expect(await pay()).not.toBe(refunded)
+  })
+
   test.skipIf(missing)('O14 settle keeps the digits of a long number, for clients in other languages', async () => {
     const { run, store } = await opened()
     const [key, result] = [onceKey('charge', { key: 'p1' }), '{"id":12345678901234567891}']
