@@ -150,7 +150,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
 
   test('L1 when the lock is broken, it stops the command: status 5', async () => {
     const cli = await newCli()
-    const running = cli.start('run', 'job', '--lease', '3s', '--grace', '300ms', '--', 'sh', '-c', STUBBORN)
+    const running = cli.start('run', 'job', '--lease', '9s', '--grace', '300ms', '--', 'sh', '-c', STUBBORN)
     await running.prints(/up/)
     expect((await cli.run('break', 'job', '--reason', 'test', '--yes')).status).toBe(0)
     const { status, err } = await running.ended()
