@@ -143,6 +143,8 @@ export class Attempt {
     const transacted = await this.#afterTransaction()
     const isFailure = policy === 'retry' || policy === 'hold'
     if (transacted) {
+      // The next attempt may have to run, and must find the steps that the same outage has missed.
+      if (transacted.outcome === 'uncertain') await this.checkpoints.settle()
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
       if (transacted.outcome !== 'completed') return isFailure ? value : this.#successorsOutcome()
       if (!transacted.within) return transacted.value
@@ -154,7 +156,7 @@ export class Attempt {
         return transacted.value
       }
       // The function's word counts: it may have caught the failure of its transaction, and says so.
-      if (ending === 'unknown') return value
+      if (ending === 'unknown') return this.checkpoints.settle().then(() => value)
     }
     if (isFailure) {
       await this.#abandon()

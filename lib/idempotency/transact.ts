@@ -37,11 +37,11 @@ export async function completeInTransaction(
   const command = await completionOf(claim, value)
   if (lease.isClosed) throw lease.endedError()
   const timing = claim.startTiming()
-  // A renewal would only get into the transaction's way.
-  lease.pause()
   try {
-    const reply = await claim.sendUntilAnswered(timing, (options) =>
-      transactions.transact(command, items, { ...options, onUpload: lease.onUpload }),
+    const reply = await lease.pauseFor(() =>
+      claim.sendUntilAnswered(timing, (options) =>
+        transactions.transact(command, items, { ...options, onUpload: lease.onUpload }),
+      ),
     )
     if (reply.outcome === 'completed') {
       claim.report('completed', { ...timing.elapsed(), durationMs: lease.ageMs(timing.now()) })
@@ -57,7 +57,7 @@ export async function completeInTransaction(
     }
     lease.resume()
     // The function may try again at once, and no timer would fire in between.
-    lease.renewIfDue()
+    lease.look()
     throw error
   }
 }

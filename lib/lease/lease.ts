@@ -2,7 +2,7 @@ import { type ErrorCode, isAlonceError } from '../errors.ts'
 import type { Lost, SendOptions, Uncertain } from '../records/command.ts'
 import type { ClockReading } from '../records/time.ts'
 import { backOffMs } from '../runtime.ts'
-import { readClock } from '../stores/server-clock.ts'
+import { longest, readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { isEarly, type LeaseEnd, LeaseEndedError, type LeaseSignal, type LeaseSubject } from './ended.ts'
 import type { TimeLimit } from './invocation.ts'
@@ -43,6 +43,9 @@ export interface Grant {
 
 /** Trust ends this much before the lease: a twentieth of it, and a second at most. So the signal comes first, however late a timer fires. */
 const marginMs = (leaseMs: number): number => Math.min(1000, leaseMs / 20)
+/** A suspended machine stops its timers, and nothing tells that it has woken. */
+const lookEveryMs = (leaseMs: number): number => Math.max(1000, leaseMs / 60)
+const later = ({ monotonic, wall }: ClockReading, ms: number): ClockReading => ({ monotonic: monotonic + ms, wall: wall + ms })
 const FIRST_RETRY_MS = 100
 /** Where nothing bounds the time: somebody should know that it still runs. */
 const OVERDUE_MS = 900_000
@@ -60,8 +63,8 @@ export class Lease {
   readonly #held: Held
   readonly #grantedAt: ClockReading
   #expiresAtMs: number
-  /** By the monotonic clock. */
-  #renewAtMs: number
+  /** By whichever clock gets there first. */
+  #renewAt: ClockReading
   #failures = 0
   /** The store's time when the renewal was first sent that has had no answer: the next one is a re-sending of it. */
   #unansweredSinceMs: number | undefined
@@ -69,6 +72,8 @@ export class Lease {
   #sentAtMs = 0
   #cancelTimer: (() => void) | undefined
   #isPaused = false
+  /** It is renewed in a pause too. */
+  #isKept = false
   #isOverdue = false
   #end: LeaseEnd | undefined
   /** Made when somebody asks for the signal: most leases end unwatched, and an `AbortSignal` and an error's stack cost more than the rest. */
@@ -80,7 +85,7 @@ export class Lease {
     this.#grantedAt = answeredAt
     this.#expiresAtMs = expiresAtMs
     // From when it was sent: an answer that took its time brings the renewal forward.
-    this.#renewAtMs = sentAt.monotonic + held.leaseMs / 3
+    this.#renewAt = later(sentAt, held.leaseMs / 3)
     this.#arm(answeredAt)
   }
 
@@ -169,19 +174,15 @@ export class Lease {
     }
     if (this.#isPaused) throw this.endedError()
     this.assertHeld()
+    return this.#beginRenewal(leaseMs)
+  }
+
+  #beginRenewal(leaseMs: number): Promise<void> {
     this.#inFlight = this.#sendRenewal(leaseMs).finally(() => {
       this.#inFlight = undefined
       this.#arm(this.#now())
     })
     return this.#inFlight
-  }
-
-  /** In the background, and only if it can lengthen the lease. One that is not trusted any more is left to the next tick. */
-  renewIfDue(): void {
-    const now = this.#now()
-    const isDue = this.#inFlight === undefined && now.monotonic >= this.#renewAtMs
-    const endsFirst = this.recordLeftMs(now) < this.#held.limit.workLeftMs(now)
-    if (isDue && endsFirst && this.leftMs(now) > 0) this.renew().catch(() => undefined)
   }
 
   /** The one that is under way. */
@@ -192,7 +193,26 @@ export class Lease {
   /** The record is being completed: nothing is renewed meanwhile, and a renewal under way may be refused without alarm. */
   pause(): void {
     this.#isPaused = true
-    this.#cancelTimer?.()
+    if (!this.#isKept) this.#cancelTimer?.()
+  }
+
+  /**
+   * A pause for a completion that may fail, after which the work goes on: so it is renewed until `send` settles. It does not end
+   * meanwhile, for the completion may have been applied.
+   */
+  pauseFor<R>(send: () => Promise<R>): Promise<R> {
+    this.#isKept = true
+    this.pause()
+    return send().finally(() => this.#letGo())
+  }
+
+  #letGo(): void {
+    this.#isKept = false
+    this.pause()
+  }
+
+  get #isTicking(): boolean {
+    return !this.#end && (this.#isKept || !this.#isPaused)
   }
 
   /** It was not completed after all. */
@@ -217,7 +237,7 @@ export class Lease {
     if (this.#end) return
     // Steps that a failed attempt waits for must hear of it.
     if (isEarly(end) && !this.#isPaused) this.#isSilent = false
-    this.pause()
+    this.#letGo()
     this.#end = end
     if (end === 'expired') this.#reportLoss(end)
     this.#held.onEnd?.()
@@ -265,15 +285,16 @@ export class Lease {
   #take(reply: Renewal, timing: Timing): void {
     if (this.#end) return
     if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {
-      if (this.#isPaused) return
-      throw this.lose(reply.outcome)
+      if (!this.#isPaused) throw this.lose(reply.outcome)
+      this.#letGo()
+      return
     }
     // Also in a pause, which may end.
     this.#expiresAtMs = Math.max(this.#expiresAtMs, reply.expiresAtMs)
     this.#failures = 0
     this.#unansweredSinceMs = undefined
-    this.#renewAtMs = timing.startedAt.monotonic + this.#held.leaseMs / 3
-    if (!this.#isPaused) this.#held.report('renewed', timing.elapsed())
+    this.#renewAt = later(timing.startedAt, this.#held.leaseMs / 3)
+    if (this.#isTicking) this.#held.report('renewed', timing.elapsed())
   }
 
   /** An outage is no reason to give up before the lease's end: back off, and try again, sooner as the end comes near. */
@@ -283,28 +304,34 @@ export class Lease {
     const { leaseMs, store, report } = this.#held
     const mostMs = Math.min(leaseMs / 6, FIRST_RETRY_MS + this.leftMs() / 3)
     const pauseMs = backOffMs(store.runtime.random, this.#failures++, [FIRST_RETRY_MS, mostMs])
-    this.#renewAtMs = this.#now().monotonic + pauseMs
-    if (!this.#isPaused) report('renewal-failed', { code: isAlonceError(error) ? error.code : undefined, ...timing.elapsed() })
+    this.#renewAt = later(this.#now(), pauseMs)
+    if (this.#isTicking) report('renewal-failed', { code: isAlonceError(error) ? error.code : undefined, ...timing.elapsed() })
   }
 
   #arm(now: ClockReading): void {
     this.#cancelTimer?.()
-    if (this.isClosed) return
-    const renewInMs = this.#inFlight !== undefined ? Number.POSITIVE_INFINITY : this.#renewAtMs - now.monotonic
-    const dueInMs = Math.min(renewInMs, this.usableMs(now))
+    if (!this.#isTicking) return
+    const endsInMs = this.#isPaused ? Number.POSITIVE_INFINITY : this.usableMs(now)
+    const dueInMs = Math.min(this.#renewInMs(now), endsInMs, lookEveryMs(this.#held.leaseMs))
     const { timer } = this.#held.store.runtime
     this.#cancelTimer = timer.after(Math.max(1, Math.ceil(dueInMs)), () => this.#tick(), 'background')
   }
 
+  #renewInMs(now: ClockReading): number {
+    // It may get into a transaction's way: so only if it lengthens a lease that still lasts.
+    const isUseless = this.#isPaused && !(this.leftMs(now) > 0 && this.recordLeftMs(now) < this.#held.limit.workLeftMs(now))
+    return this.#inFlight !== undefined || isUseless ? Number.POSITIVE_INFINITY : -longest(this.#renewAt, now)
+  }
+
   #tick(): void {
     this.look()
-    if (this.isClosed) return
+    if (!this.#isTicking) return
     const now = this.#now()
+    if (this.#renewInMs(now) <= 0) this.#beginRenewal(this.#held.leaseMs).catch(() => undefined) // an event reports it, and the next one is planned
     if (!this.#isOverdue && !this.#held.limit.isSet && this.ageMs(now) >= OVERDUE_MS) {
       this.#isOverdue = true
       this.#held.report('overdue', { durationMs: this.ageMs(now) })
     }
-    if (this.#inFlight === undefined && now.monotonic >= this.#renewAtMs) this.renew().catch(() => undefined) // an event reports it, and the next one is planned
     this.#arm(now)
   }
 

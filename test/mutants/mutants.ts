@@ -395,13 +395,13 @@ const bugs = {
     },
     {
       name: 'a late answer to a renewal counts for the end of the lease',
-      find: "if (this.#end) return\n    if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {\n      if (this.#isPaused) return",
-      replace: "if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {",
+      find: "if (this.#end) return\n    if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {\n      if (!this.#isPaused) throw",
+      replace: "if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {\n      if (true as boolean) throw",
     },
     {
       name: 'a lease is not renewed',
-      find: 'if (this.#inFlight === undefined && now.monotonic >= this.#renewAtMs)',
-      replace: 'if (this.#inFlight === undefined && now.monotonic < this.#renewAtMs - 1e9)',
+      find: 'if (this.#renewInMs(now) <= 0)',
+      replace: 'if (this.#renewInMs(now) <= -1e9)',
     },
     {
       name: 'a refused transaction ends the renewals',

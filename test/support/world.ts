@@ -113,7 +113,7 @@ export interface ClientOptions {
 }
 
 interface Pending {
-  readonly dueAt: number
+  dueAt: number
   readonly order: number
   readonly action: () => void
 }
@@ -169,6 +169,14 @@ export class SimulatedClient implements Runtime {
     this.#lostMs += this.world.now - this.#frozenAt
     this.#frozenAt = undefined
     this.fireDue()
+  }
+
+  /** As a machine that sleeps: unlike after `thaw`, each timer has as long to go as before. */
+  async suspend(ms: number): Promise<void> {
+    this.freeze()
+    for (const timer of this.#timers) timer.dueAt += ms
+    await this.world.advance(ms)
+    this.thaw()
   }
 
   /** The process is gone: nothing of it ever runs again. */

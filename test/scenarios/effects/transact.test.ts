@@ -459,25 +459,59 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(await s.accounts.read('alice')).toMatchObject({ cents: 1 })
   })
 
-  test('I34 a transaction that is refused for longer than a lease, and repeated at once, keeps its operation', async () => {
+  test.each([6000, 30_000])(
+    'I34 a transaction that is throttled for three leases of %i ms keeps its operation',
+    async (leaseMs) => {
+      const s = await effectsStage()
+      const [a, b] = [await s.actorAtWork(), s.actor()]
+      const untilMs = s.world.now + 3 * leaseMs
+      const store = transacting(a, async (...request) => {
+        if (s.world.now >= untilMs) return (a.store.transactions as Transactions).transact(...request)
+        await sleep(a.client.timer, 3000)
+        throw new AlonceError('STORE_UNAVAILABLE', 'Throttled.', { maybeApplied: false })
+      })
+      const book = (operation: Operation): Promise<string> =>
+        operation
+          .transact([s.accounts.add('alice', 5)], 'paid')
+          .catch((error) => (error.code === 'STORE_UNAVAILABLE' ? book(operation) : Promise.reject(error)))
+      const first = outcome(withIdempotency({ ...options(a), store, leaseMs }, book))
+      await s.world.advance(2 * leaseMs)
+      const duplicate = withIdempotency(options(b), () => 'another run')
+      expect(await s.world.run(outcome(duplicate))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
+      expect(await s.world.run(first)).toEqual({ value: 'paid' })
+    },
+  )
+
+  test('I52 a transaction that is repeated at once ends with timeoutMs, and its signal aborts', async () => {
     const s = await effectsStage()
-    const [a, b] = [await s.actorAtWork(), s.actor()]
-    const leaseMs = 30_000
-    const untilMs = s.world.now + 3 * leaseMs
-    const store = transacting(a, async (...request) => {
-      if (s.world.now >= untilMs) return (a.store.transactions as Transactions).transact(...request)
-      await sleep(a.client.timer, 3000)
-      throw new AlonceError('STORE_UNAVAILABLE', 'Throttled.', { maybeApplied: false })
+    const a = await s.actorAtWork()
+    let tries = 0
+    const store = transacting(a, async () => {
+      await sleep(a.client.timer, 1000)
+      throw new AlonceError('CONFIG_INVALID', 'No such table.')
     })
-    const book = (operation: Operation): Promise<string> =>
-      operation
-        .transact([s.accounts.add('alice', 5)], 'paid')
-        .catch((error) => (error.code === 'STORE_UNAVAILABLE' ? book(operation) : Promise.reject(error)))
-    const first = outcome(withIdempotency({ ...options(a), store, leaseMs }, book))
-    await s.world.advance(2 * leaseMs)
-    const duplicate = withIdempotency(options(b), () => 'another run')
-    expect(await s.world.run(outcome(duplicate))).toMatchObject({ error: { code: 'IN_PROGRESS' } })
-    expect(await s.world.run(first)).toEqual({ value: 'paid' })
+    const call = withIdempotency({ ...options(a), store, timeoutMs: 2500 }, async ({ signal, transact }) => {
+      for (; !signal.aborted && tries < 10; tries++) await outcome(transact([], 'paid'))
+      return signal.aborted
+    })
+    expect([await s.world.run(call), tries]).toEqual([true, 3])
+  })
+
+  test('I34 a renewal that meets its own commit, whose answer is late, is the last and raises no alarm', async () => {
+    const s = await effectsStage()
+    const a = await s.actorAtWork()
+    const store = transacting(a, async (...request) => {
+      const reply = await (a.store.transactions as Transactions).transact(...request)
+      return sleep(a.client.timer, 2 * LEASE).then(() => reply)
+    })
+    const call = withIdempotency({ ...options(a), store }, async ({ signal, transact }) => {
+      await transact([s.accounts.add('alice', 5)], 'paid')
+      await sleep(a.client.timer, LEASE)
+      signal.throwIfAborted()
+    })
+    expect(await s.world.run(call)).toBe('paid')
+    expect(a.wire.sent).toEqual(['once.begin', 'transact', 'once.extend'])
+    expect(a.events.map(({ event }) => event)).toEqual(['started', 'completed'])
   })
 
   test('I34 a refusal does not wait for the renewal that is due: the function may need its time for something else', async () => {
@@ -500,7 +534,7 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
   test.each([
     ['back off when they fail', undefined, 15],
     ['are not sent if the invocation ends before the lease', 0.9 * LEASE, 0],
-  ])('I34 renewals between repeated transactions %s', async (_what, invocationMs, most) => {
+  ])('I34 renewals beside repeated transactions %s', async (_what, invocationMs, most) => {
     const s = await effectsStage()
     const a = await s.actorAtWork()
     const refusing = transacting(a, async () => {
@@ -534,6 +568,35 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(a.named('completion-failed')).toMatchObject([{ reason: 'uncertain' }])
     expect(await s.world.run(withIdempotency(options(b), async () => 'another run'))).toBe('paid')
     expect(await s.accounts.read('alice')).toMatchObject({ cents: 5 })
+  })
+
+  describe.each<[string, (operation: Operation) => Promise<unknown>]>([
+    ['transact', (operation) => operation.transact([], 'paid')],
+    ['complete', (operation) => operation.complete('paid', { within: {} })],
+  ])('after a %s that is in doubt', (_name, book) => {
+    test.each(['thrown', 'failed', 'swallowed'])('I34 a step that the outage has missed is sent: %s', async (end) => {
+      const s = await effectsStage()
+      const a = await s.actorAtWork()
+      const away = () => Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'No answer.', { maybeApplied: true }))
+      const within = () => ({ complete: async () => ({ outcome: 'completed' }), ending: async () => 'unknown' }) as never
+      const store = { ...transacting(a, away), within }
+      const call = withIdempotency(
+        { ...options(a), store, leaseMs: 60_000, storeWhen: (it) => it !== 'failed' },
+        async (operation) => {
+          a.wire.cut('throttle')
+          await operation.checkpoint('charge', () => 'first charge')
+          await sleep(a.client.timer, 15_000) // it is sent in the background for a while
+          await outcome(book(operation))
+          a.wire.heal()
+          if (end === 'thrown') throw new Error('Not booked.')
+          return end
+        },
+      )
+      await s.world.run(outcome(call))
+      await s.world.advance(120_000)
+      const retry = withIdempotency(options(s.actor()), (operation) => operation.checkpoint('charge', () => 'second charge'))
+      expect(await s.world.run(retry)).toBe('first charge')
+    })
   })
 
   test('I34 a function that swallows the doubt: its caller gets what is in the record', async () => {
