@@ -90,7 +90,8 @@ function outliveLog(): void {
 
 export function printWarning(fields: object): void {
   outliveLog()
-  console.warn(JSON.stringify(fields))
+  // An application may have put its logger there.
+  callHook('console.warn', () => console.warn(JSON.stringify(fields)))
 }
 
 /** As `process.emitWarning`. */
@@ -105,7 +106,7 @@ const warnOf =
     emitWarning(`alonce: ${name} failed: ${error instanceof Error ? error.message : 'not an Error'}`)
 
 export const isPromise = (value: unknown): value is PromiseLike<unknown> =>
-  typeof value === 'object' && value !== null && typeof (value as { then?: unknown }).then === 'function'
+  Object(value) === value && typeof (value as { then?: unknown }).then === 'function'
 
 /** Calls a user's hook that nothing depends on: an error or a rejection becomes a process warning. */
 export function callHook(name: string, hook: () => unknown): void {

@@ -10,6 +10,15 @@ const event = (name: AlonceEvent['event']): AlonceEvent => ({ event: name, kind:
 describe('events', () => {
   afterEach(() => vi.restoreAllMocks())
 
+  test('I37 a console that throws does not stop what follows the event, such as sending a result on', () => {
+    const warning = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+    vi.spyOn(console, 'warn').mockImplementation(() => {
+      throw new Error('ENOSPC')
+    })
+    emit(event('completion-failed'), undefined)
+    expect(warning.mock.calls).toEqual([['alonce: console.warn failed: ENOSPC']])
+  })
+
   test('are published on a diagnostics channel of their name', () => {
     const seen: unknown[] = []
     const listener = (message: unknown): number => seen.push(message)

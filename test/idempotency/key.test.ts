@@ -8,6 +8,11 @@ test('a Buffer in a fingerprint is not made a list of its bytes, which takes gig
   expect(shapes(body)).toEqual(shapes(new Uint8Array(body)))
 })
 
+test('I38 a promise in a fingerprint is refused though it has a toJSON, as those of Bluebird have', () => {
+  const cents = Object.assign(Promise.resolve(1), { toJSON: () => ({ isFulfilled: false }) })
+  expect(() => fingerprintOf(['p1', cents])).toThrow(/is a promise/)
+})
+
 test('an array in a fingerprint counts by its elements, whatever its iterator yields', () => {
   const mute = (cents: number) => Object.assign([cents], { *[Symbol.iterator]() {} })
   expect(fingerprintOf(mute(1250))).toBe(fingerprintOf([1250]))

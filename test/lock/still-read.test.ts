@@ -34,3 +34,9 @@ test('a response is not touched: that of Hono’s adapter would rebuild itself, 
   await withLock({ store: memoryStore(), key: 'a' }, () => Object.defineProperty({}, 'bodyUsed', { get: bodyUsed }))
   expect(bodyUsed).not.toHaveBeenCalled()
 })
+
+test('promises in an array are awaited though they are functions, as those of an RPC client are', async () => {
+  // biome-ignore lint/suspicious/noThenProperty: it is a promise
+  const call = Object.assign(() => undefined, { then: (resolve: (value: string) => void) => resolve('paid') })
+  expect(await withLock({ store: memoryStore(), key: 'a' }, () => [call])).toEqual(['paid'])
+})
