@@ -81,11 +81,13 @@ function decorator(name: string, wrap: (method: Method) => Method): AsyncMethodD
       return withMetadata(first as Method, wrap)
     }
     if (typeof descriptor?.value !== 'function') throw misplaced(name, descriptor?.get ? 'accessor' : 'field or class')
+    const own = Object.getOwnPropertyDescriptor(Object(first), second as PropertyKey)
+    // A descriptor that was made by hand, of another function, may be for one call only.
+    const isOfMethod = own && (descriptor.configurable || descriptor.value === own.value)
     // In place: `applyDecorators` of NestJS 11 drops what a decorator returns.
     descriptor.value = withMetadata(descriptor.value, wrap)
     // The compiler puts it there only after the last decorator, and one above this may register `target[name]`.
-    if (Object.hasOwn(Object(first), second as PropertyKey))
-      Reflect.defineProperty(first as object, second as PropertyKey, { value: descriptor.value })
+    if (isOfMethod) Reflect.defineProperty(first as object, second as PropertyKey, { value: descriptor.value })
     return descriptor
   }
   return decorate as AsyncMethodDecorator<Any[]>

@@ -128,6 +128,18 @@ test('a legacy decorator above it that takes the method from the prototype gets 
   expect([await prototype.charge(), await prototype.charge()]).toEqual([1, 1])
 })
 
+test('I22 a legacy decorator that another applies at each call leaves the method alone: the next tenant has other options', async () => {
+  const store = memoryStore()
+  const value = async (tenant: string) => `receipt of ${tenant}`
+  const prototype = {
+    async pay(tenant: string): Promise<string | undefined> {
+      const decorate = Idempotent({ store, operation: 'pay', scope: () => tenant, key: () => 'p1' })
+      return decorate(prototype, 'pay', { value }).value?.(tenant)
+    },
+  }
+  expect([await prototype.pay('ann'), await prototype.pay('bob')]).toEqual(['receipt of ann', 'receipt of bob'])
+})
+
 test('a decorator works for a caller that drops what it returns, as applyDecorators of NestJS 11 does', async () => {
   let charges = 0
   const descriptor = { value: async () => ++charges }
