@@ -9,6 +9,8 @@ const MAX_EXPRESSION_CHARS = 1024
 const LITERAL = /'[^']*'|`[^`]*`/g
 /** `['user', 'id']` is a list of two texts, where `["user", "id"]` selects two members. */
 const ONLY_TEXTS = /(^|(?<!\|)\|)\s*'\s*$|(?<!contains\(\s*)[[{](\s*((\w+|"[^"]*")\s*:\s*)?'\s*,?)+[\]}]/
+/** In `'order-id' || id` the text is always taken. */
+const TEXT_FIRST = /(^|[[(,:])\s*'\s*\|\||(to_string|not_null)\(\s*'\s*[,)]/
 /** What `powertools_base64` makes of bytes that are no UTF-8: different ones become the same text. */
 const UNDECODED = '\ufffd'
 
@@ -61,7 +63,8 @@ function checkExpression(expression: unknown, find: (event: unknown) => unknown)
   if (typeof expression !== 'string' || expression.trim() === '' || expression.length > MAX_EXPRESSION_CHARS) {
     throw configInvalid('expression', `must be a JMESPath expression of 1 to ${MAX_EXPRESSION_CHARS} characters.`)
   }
-  if (ONLY_TEXTS.test(expression.replace(LITERAL, "'"))) {
+  const shape = expression.replace(LITERAL, "'")
+  if (ONLY_TEXTS.test(shape) || TEXT_FIRST.test(shape)) {
     throw configInvalid('expression', 'is the same for every event. Write names of members without quotes, or in double ones.')
   }
   try {

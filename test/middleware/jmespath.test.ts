@@ -95,6 +95,9 @@ test.each([
   "{ user: 'user', id: 'id' }",
   `{ "tenant-id": 'tenant' }`,
   "body | 'id'",
+  "'order-id' || orderId",
+  "to_string('order-id')",
+  "not_null('order-id', orderId)",
   "join('-', ['user', 'id'])",
 ])('%s would make all calls one, and is refused', (expression) => {
   expect(() => jmespath(expression)).toThrow(/the same for every event/)

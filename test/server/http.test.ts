@@ -110,6 +110,7 @@ test('a wrong request is told what is wrong, and makes no record', async () => {
     ['locks/a/acquire', { owner, leaseMs: 60 }, 400, 'from 100'],
     ['locks/a/acquire', { owner, ttl: 1 }, 400, '"ttl" is no field'],
     ['locks/a/acquire', undefined, 405, 'POST'],
+    ['locks/x/=%7B%22a%22:1%7D/acquire', { owner }, 400, 'JSON'],
     ['locks//acquire', { owner }, 400, 'empty'],
     ['locks/%ff/acquire', { owner }, 400, 'percent'],
     [`locks/${'a'.repeat(1025)}/acquire`, { owner }, 400, '1024 bytes'],

@@ -1,5 +1,6 @@
 import { escapePart, lockName } from '../../records/key.ts'
 import type { AlonceRecord, Fence, RecordKey } from '../../records/record.ts'
+import { Problem } from './problem.ts'
 import { type Action, decoded, granted, plainly, type Resource } from './resource.ts'
 
 const acquire: Action = {
@@ -34,6 +35,11 @@ const release: Action = {
 /** The name as `lockName` writes it, so that the library means the same lock. */
 function keyOf(segments: readonly string[]): RecordKey {
   lockName(segments.map(decoded)) // for its checks
+  if (segments.some((text) => text.startsWith('=') && /^=[[{"]/.test(decoded(text))))
+    throw new Problem(
+      'invalid',
+      'A part of a lock’s name is no JSON: that would be another lock. Take the name that alonce ls shows.',
+    )
   const partOf = (text: string): string =>
     text.startsWith('=') ? `=${escapePart(decoded(text.slice(1)))}` : escapePart(decoded(text))
   return `lock/${segments.map(partOf).join('/')}` as RecordKey
