@@ -107,7 +107,8 @@ function running(): AsyncLocalStorage<Running> {
  * limiter, a callback of a pool or a promise of Bluebird may run code in the context of another call,
  * where it would find that one's downstream keys.
  *
- * @throws AlonceError `CONFIG_INVALID` when there is none, or its function has ended
+ * @throws AlonceError `CONFIG_INVALID` when there is none, or its function has ended; not if that has returned a `Response` or a
+ * stream, whose code may still need it
  */
 export function currentOperation(): Operation {
   const current = running().getStore()

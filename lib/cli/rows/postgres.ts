@@ -163,7 +163,7 @@ function permissionFinding(table: string, missing: string | null, isPoliced: boo
     return { check, severity: 'error', found: `the role lacks ${missing} on the table`, remedy }
   }
   if (!isPoliced) return { check, severity: 'ok', found: 'the role may read and write the table' }
-  const found = 'row level security applies to the role: calls fail on rows that it hides, and lists leave them out'
+  const found = 'row level security applies to the role: where it hides a row, calls fail and results are lost'
   return { check, severity: 'warning', found, remedy: 'See that a policy gives this role every row.' }
 }
 
