@@ -126,7 +126,8 @@ export class SimulatedClient implements Runtime {
   /** Time spent frozen, by which the monotonic clock is behind. */
   #lostMs = 0
   #frozenAt: number | undefined
-  #timers = new Set<Pending>()
+  /** In the order in which they fire. A crowd has thousands, and each step of time asks for the first. */
+  #timers: Pending[] = []
   #dead = false
 
   constructor(world: World, name: string, options: ClientOptions) {
@@ -149,14 +150,33 @@ export class SimulatedClient implements Runtime {
   readonly timer: Timer = {
     after: (ms, action) => {
       const pending = { dueAt: this.world.now + Math.max(0, ms), order: this.world.nextId(), action }
-      this.#timers.add(pending)
-      return () => this.#timers.delete(pending)
+      this.#timers.splice(this.#placeOf(pending), 0, pending)
+      return () => this.#remove(pending)
     },
+  }
+
+  /** How many timers come before it. */
+  #placeOf({ dueAt, order }: Omit<Pending, 'action'>): number {
+    let [from, to] = [0, this.#timers.length]
+    while (from < to) {
+      const middle = (from + to) >> 1
+      const other = this.#timers[middle] as Pending
+      if ((other.dueAt - dueAt || other.order - order) < 0) from = middle + 1
+      else to = middle
+    }
+    return from
+  }
+
+  #remove(timer: Pending): boolean {
+    const at = this.#placeOf(timer)
+    const isSet = this.#timers[at] === timer
+    if (isSet) this.#timers.splice(at, 1)
+    return isSet
   }
 
   /** Timers that are set and have not fired: a test can see that nothing was left running. */
   get pendingTimers(): number {
-    return this.#timers.size
+    return this.#timers.length
   }
 
   /** As Lambda between invocations, or SIGSTOP: no timer fires, the monotonic clock stops, the wall clock goes on. */
@@ -182,21 +202,17 @@ export class SimulatedClient implements Runtime {
   /** The process is gone: nothing of it ever runs again. */
   kill(): void {
     this.#dead = true
-    this.#timers.clear()
+    this.#timers = []
   }
 
   nextDue(): number | undefined {
     if (this.#dead || this.#frozenAt !== undefined) return undefined
-    let due: number | undefined
-    for (const timer of this.#timers) if (due === undefined || timer.dueAt < due) due = timer.dueAt
-    return due
+    return this.#timers[0]?.dueAt
   }
 
   fireDue(): void {
     if (this.#dead || this.#frozenAt !== undefined) return
-    const due = [...this.#timers].filter((timer) => timer.dueAt <= this.world.now)
-    for (const timer of due.sort((a, b) => a.dueAt - b.dueAt || a.order - b.order)) {
-      if (this.#timers.delete(timer)) timer.action()
-    }
+    const due = this.#timers.slice(0, this.#placeOf({ dueAt: this.world.now, order: Number.POSITIVE_INFINITY }))
+    for (const timer of due) if (this.#remove(timer)) timer.action()
   }
 }
