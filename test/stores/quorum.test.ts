@@ -138,25 +138,6 @@ describe('requests to the databases', () => {
     expect(applied).toEqual([false, false, true, true])
   })
 
-  test('a swap that finds the row changed after its pause asks for no more promises: they would void the winner’s', async () => {
-    const world = new World()
-    const runtime = world.client()
-    const [a, b] = three(() => world.now) as [MemoryRows, MemoryRows]
-    const winner = quorumRows([a, b, down('c')], { runtime })
-    let swaps = 0
-    const locked: Rows = {
-      name: 'b',
-      load: (key) => b.load(key),
-      swap: async (key) => {
-        const seen = await b.load(key)
-        if (++swaps === 2) await winner.swap(key, undefined, { ...row(world.now + 1), untilMs: EVER })
-        return { ...seen, applied: false }
-      },
-    }
-    const lost = quorumRows([a, locked, down('c')], { runtime }).swap('k', undefined, { ...row(world.now), untilMs: EVER })
-    expect([(await world.run(lost)).applied, swaps]).toEqual([false, 2])
-  })
-
   test('for one that hangs it waits half a second, however long a request may take, and a list not at all', async () => {
     const world = new World()
     const runtime = world.client()

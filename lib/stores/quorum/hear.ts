@@ -10,11 +10,15 @@ export interface Question<A> {
   readonly timeoutMs: number
   /** The least that the others get once a majority has answered: a Redis is faster than a PostgreSQL that waits for its disk. */
   readonly patienceMs: number
+  /** Counts as the time that the majority has taken, if it is longer. */
+  readonly majorityMs?: number
 }
 
 export interface Heard<A> {
   readonly answers: readonly A[]
   readonly errors: readonly unknown[]
+  /** How long it took until a majority had answered. */
+  readonly majorityMs: number
 }
 
 /**
@@ -26,10 +30,11 @@ export function hear<A>(asked: readonly Promise<A>[], question: Question<A>, { c
   const answers: A[] = []
   const errors: unknown[] = []
   const sinceMs = clock.monotonic()
+  let majorityMs = 0
   return new Promise((resolve) => {
     const done = (): void => {
       cancel()
-      resolve({ answers: [...answers], errors: [...errors] })
+      resolve({ answers: [...answers], errors: [...errors], majorityMs })
     }
     let cancel = timer.after(timeoutMs, () => {
       // That the process stood still says nothing of the members: they get their time once more.
@@ -45,12 +50,15 @@ export function hear<A>(asked: readonly Promise<A>[], question: Question<A>, { c
       if (answers.length !== majority) return
       const tookMs = clock.monotonic() - sinceMs
       cancel()
-      cancel = timer.after(Math.min(Math.max(patienceMs, tookMs), timeoutMs - tookMs), done)
+      cancel = timer.after(
+        Math.min(Math.max(patienceMs, tookMs, 2 * (question.majorityMs ?? 0) - tookMs), timeoutMs - tookMs),
+        done,
+      )
     }
     for (const one of asked) {
       one.then(
         (answer) => {
-          answers.push(answer)
+          if (answers.push(answer) === majority) majorityMs = clock.monotonic() - sinceMs
           look()
         },
         (error) => {

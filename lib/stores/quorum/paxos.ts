@@ -148,6 +148,7 @@ const ACCEPT_PATIENCE_MS = 250
 interface Hearing {
   readonly phase?: 'accept'
   readonly patienceMs: number
+  readonly majorityMs?: number
 }
 
 /** Reads and changes one key. It does one thing at a time: two changes must not use the same ballot. */
@@ -156,6 +157,8 @@ export class Proposer {
   readonly #acceptors: readonly Acceptor[]
   /** A majority has promised us this ballot, and we have not used it yet. 0: none. */
   #promised = 0
+  /** Of the last requests. A full member answers reads at once, and no writes. */
+  #majorityMs = 0
 
   constructor(quorum: Quorum, key: string) {
     this.#quorum = quorum
@@ -163,35 +166,28 @@ export class Proposer {
   }
 
   /** What there is, in one round trip. `undefined`: no majority agrees, for a change is under way or was left half done. */
-  async read(patienceMs: number = PATIENCE_MS): Promise<Seen | undefined> {
-    const found = await this.#look(new Change(undefined), patienceMs)
-    return found && { row: found.row, now: found.now }
-  }
-
-  async #look(change: Change, patienceMs: number): Promise<Swapped | undefined> {
+  async read(inDoubt = false, patienceMs: number = PATIENCE_MS, majorityMs = 0): Promise<Seen | undefined> {
     const asked = this.#acceptors.map((acceptor) => acceptor.read())
-    return this.#outcome(change, (await this.#hear(asked, change.inDoubt, { patienceMs })).answers)
+    const { answers } = await this.#hear(asked, inDoubt, { patienceMs, majorityMs })
+    const agreed = chosen(answers, this.#quorum.majority)
+    return agreed && { row: this.#living(agreed), now: hull(answers) }
   }
 
   /** `since`: our clocks before the caller's first look at the key. @throws AlonceError */
   async change(swap: Swap | undefined, since: ClockReading): Promise<Swapped> {
     const { runtime, ages, name } = this.#quorum
     const change = new Change(swap)
-    let roundMs = 0
     for (let round = 0; round < MAX_ROUNDS; round++) {
       // The first refusal only tells what there is. After the second, somebody else is at work: let them finish, then look again.
       if (round > 1) {
         await sleep(runtime.timer, backOffMs(runtime.random, round - 2, CROWD_MS))
-        // Whom the last round needed, the next one needs. Unheard, that member would refuse it, and it would only void the rounds of others.
-        const found = await this.#look(change, Math.max(PATIENCE_MS, 2 * roundMs))
-        if (found) return found
+        // Whom the last round needed, the next one needs. Unheard, that member would refuse it, and it would only void those of others.
+        await this.read(change.inDoubt, PATIENCE_MS, this.#majorityMs)
       }
       // Who has slept must not begin anew: what the first try did may be forgotten by now, and would be done twice.
       if (longest(since, readClock(runtime.clock)) > ages.ballotMs) break
-      const begunAtMs = runtime.clock.monotonic()
       const outcome = await this.#round(change, PATIENCE_MS * 2 ** round)
       if (outcome) return outcome
-      roundMs = runtime.clock.monotonic() - begunAtMs
     }
     throw unanswered(name, new Error('Others kept changing the row'), change.inDoubt)
   }
@@ -237,7 +233,7 @@ export class Proposer {
   }
 
   /** Waits for a majority that says yes; or, unless it is to accept, one that says no and agrees on what there is. */
-  async #hear(asked: readonly Promise<Answer>[], inDoubt: boolean, { phase, patienceMs }: Hearing): Promise<Heard<Answer>> {
+  async #hear(asked: readonly Promise<Answer>[], inDoubt: boolean, { phase, ...waits }: Hearing): Promise<Heard<Answer>> {
     const { name, runtime, clock, majority, requestTimeoutMs } = this.#quorum
     const enough = (answers: readonly Answer[]): boolean => {
       const count = ayes(answers).length
@@ -245,7 +241,8 @@ export class Proposer {
       return count === 0 && phase === undefined && chosen(answers, majority) !== undefined
     }
     const sent = readClock(runtime.clock)
-    const heard = await hear(asked, { majority, enough, patienceMs, timeoutMs: requestTimeoutMs }, runtime)
+    const heard = await hear(asked, { majority, enough, ...waits, timeoutMs: requestTimeoutMs }, runtime)
+    this.#majorityMs = heard.majorityMs
     if (heard.answers.length < majority) {
       const fault = inDoubt ? undefined : heard.errors.find(isFault)
       if (fault) throw passing(fault)

@@ -195,7 +195,7 @@ export class QuorumRows implements Rows {
   /** A reader that writes voids the owner's round. By a second look, a change is mostly over, or a far member settles the matter. */
   load(key: string): Promise<Seen> {
     const patienceMs = (): number => Math.max(FAR_MS, SLOWER * this.#slowestMs())
-    return this.#load(key, async (proposer) => (await proposer.read()) ?? proposer.read(patienceMs()))
+    return this.#load(key, async (proposer) => (await proposer.read()) ?? proposer.read(false, patienceMs()))
   }
 
   async #load(key: string, look: (proposer: Proposer) => Promise<Seen | undefined>): Promise<Seen> {
