@@ -143,8 +143,7 @@ export class Attempt {
     const transacted = await this.#afterTransaction()
     const isFailure = policy === 'retry' || policy === 'hold'
     if (transacted) {
-      // The next attempt may have to run, and must find the steps that the same outage has missed.
-      if (transacted.outcome === 'uncertain') await this.checkpoints.settle()
+      if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : this.#successorsOutcome())
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
       if (transacted.outcome !== 'completed') return isFailure ? value : this.#successorsOutcome()
       if (!transacted.within) return transacted.value
@@ -156,7 +155,7 @@ export class Attempt {
         return transacted.value
       }
       // The function's word counts: it may have caught the failure of its transaction, and says so.
-      if (ending === 'unknown') return this.checkpoints.settle().then(() => value)
+      if (ending === 'unknown') return isFailure ? this.#sendingSteps(value) : value
     }
     if (isFailure) {
       await this.#abandon()
@@ -169,6 +168,12 @@ export class Attempt {
     this.isUnstored = outcome === 'failed' || outcome === 'uncertain'
     if (outcome === 'uncertain' && !(await this.#wasReplaced())) return value
     return outcome === 'lost' || outcome === 'uncertain' ? this.#successorsOutcome() : value
+  }
+
+  /** After a transaction in doubt another attempt may run, and must find the steps that the same outage has missed. */
+  async #sendingSteps(outcome: unknown): Promise<unknown> {
+    await Promise.allSettled([outcome, this.checkpoints.settle()])
+    return outcome
   }
 
   async #refuse(error: unknown): Promise<never> {

@@ -39,9 +39,7 @@ export async function completeInTransaction(
   const timing = claim.startTiming()
   try {
     const reply = await lease.pauseFor(() =>
-      claim.sendUntilAnswered(timing, (options) =>
-        transactions.transact(command, items, { ...options, onUpload: lease.onUpload }),
-      ),
+      claim.sendUntilAnswered(timing, (options) => transactions.transact(command, items, options)),
     )
     if (reply.outcome === 'completed') {
       claim.report('completed', { ...timing.elapsed(), durationMs: lease.ageMs(timing.now()) })
@@ -55,9 +53,8 @@ export async function completeInTransaction(
       lease.finish('uncertain')
       return { outcome: 'uncertain', error }
     }
+    // Without a look at the clocks: one that is repeated at once may still commit (V7), and the work before it is done.
     lease.resume()
-    // The function may try again at once, and no timer would fire in between.
-    lease.look()
     throw error
   }
 }

@@ -482,19 +482,37 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     },
   )
 
-  test('I52 a transaction that is repeated at once ends with timeoutMs, and its signal aborts', async () => {
+  test.each([
+    ['goes on after timeoutMs: the work before it is done', false, 10],
+    ['ends with timeoutMs if the loop asks its signal', true, 3],
+  ])('I52 a transaction that is repeated at once %s', async (_what, asks, expected) => {
     const s = await effectsStage()
     const a = await s.actorAtWork()
     let tries = 0
     const store = transacting(a, async () => {
+      tries++
       await sleep(a.client.timer, 1000)
       throw new AlonceError('CONFIG_INVALID', 'No such table.')
     })
     const call = withIdempotency({ ...options(a), store, timeoutMs: 2500 }, async ({ signal, transact }) => {
-      for (; !signal.aborted && tries < 10; tries++) await outcome(transact([], 'paid'))
-      return signal.aborted
+      for (let turn = 0; turn < 10; turn++) {
+        if (asks) signal.throwIfAborted()
+        await outcome(transact([], 'paid'))
+      }
     })
-    expect([await s.world.run(call), tries]).toEqual([true, 3])
+    await s.world.run(outcome(call))
+    expect(tries).toBe(expected)
+  })
+
+  test('I34 after its time it is refused: it would make the work final whose last steps were refused', async () => {
+    const s = await effectsStage()
+    const a = await s.actorAtWork()
+    const call = withIdempotency({ ...options(a), timeoutMs: LEASE }, async ({ transact }) => {
+      await sleep(a.client.timer, 2 * LEASE)
+      return transact([], 'half paid')
+    })
+    expect(await s.world.run(outcome(call))).toHaveProperty('error')
+    expect(sent(a, 'transact')).toBe(0)
   })
 
   test('I34 a renewal that meets its own commit, whose answer is late, is the last and raises no alarm', async () => {
@@ -573,8 +591,10 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
   describe.each<[string, (operation: Operation) => Promise<unknown>]>([
     ['transact', (operation) => operation.transact([], 'paid')],
     ['complete', (operation) => operation.complete('paid', { within: {} })],
-  ])('after a %s that is in doubt', (_name, book) => {
-    test.each(['thrown', 'failed', 'swallowed'])('I34 a step that the outage has missed is sent: %s', async (end) => {
+  ])('after a %s that is in doubt', (name, book) => {
+    // After a success, a transaction around the call may still be open, and the step would wait for it.
+    const ends = name === 'transact' ? ['thrown', 'failed', 'swallowed'] : ['thrown', 'failed']
+    test.each(ends)('I34 a step that the outage has missed is sent: %s', async (end) => {
       const s = await effectsStage()
       const a = await s.actorAtWork()
       const away = () => Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'No answer.', { maybeApplied: true }))
