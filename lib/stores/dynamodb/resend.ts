@@ -300,10 +300,11 @@ export const throughClient =
  * take a twentieth of each call.
  */
 function ownClient(config: DynamoDBClientConfig): Client {
-  /** When the first command came after the last HTTP request. Infinity: this client has made none yet. */
+  /** When the first command came after the last HTTP request. Infinity: there has been none yet. */
   let waitingSinceMs: number | undefined = Number.POSITIVE_INFINITY
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
+  let patienceMs = CREDENTIALS_MS
   let refresh: Promise<boolean> | undefined
   let keptUntilMs = Number.NEGATIVE_INFINITY
   /** The first denial since the last write. The key may be revoked, or the machine's role: the SDK takes that when a source fails. */
@@ -319,9 +320,11 @@ function ownClient(config: DynamoDBClientConfig): Client {
   const transport: Transport = async (command, log, writes) => {
     const nowMs = log.call.at.monotonic
     waitingSinceMs ??= nowMs
-    // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has all the time that it needs.
-    if (nowMs - Math.min(waitingSinceMs, refreshingSinceMs) > CREDENTIALS_MS) {
-      waitingSinceMs = refreshingSinceMs = Number.POSITIVE_INFINITY
+    // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has longer: the source may be slow.
+    if (nowMs - Math.min(waitingSinceMs, refreshingSinceMs) > patienceMs) {
+      patienceMs *= 4
+      waitingSinceMs = nowMs
+      refreshingSinceMs = Number.POSITIVE_INFINITY
       refresh = undefined
       client = sdkClient({ ...config, region, requestHandler: requestHandler as never }, noting)
     }
@@ -329,10 +332,12 @@ function ownClient(config: DynamoDBClientConfig): Client {
     const asked = client
     try {
       const output = await asked.send(command)
+      if (asked === client) patienceMs = CREDENTIALS_MS
       if (writes) deniedSinceMs = undefined
       return output
     } catch (error) {
       if (asked !== client) throw error
+      patienceMs = CREDENTIALS_MS
       waitingSinceMs = undefined
       const { name, message } = Object(error)
       // The SDK tells their end by this machine's clock, which may be behind. It keeps a key that was revoked, and an answer without one.

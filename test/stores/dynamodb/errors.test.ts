@@ -339,14 +339,23 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect([await readAt(73), issued()]).toEqual([undefined, 5])
   })
 
-  test('L3 credentials that are only slow are asked for once more, and then waited for', async () => {
+  test('L3 nor do two in a row', async () => {
+    const { readAt, failsAt, issued } = await refreshing((issued) => (issued <= 3 ? new Promise(() => undefined) : undefined))
+    await failsAt(60, 2)
+    await failsAt(66, 3)
+    expect([await readAt(87), issued()]).toEqual([undefined, 4])
+  })
+
+  test('L3 credentials that are only slow are waited for longer each time', async () => {
     const slow = Promise.withResolvers<void>()
     const { readAt, failsAt, issued } = await refreshing(() => slow.promise)
     await failsAt(60, 2)
     await failsAt(66, 3)
-    await failsAt(120, 3)
+    await failsAt(85, 3)
+    await failsAt(87, 4)
+    await failsAt(166, 4)
     slow.resolve()
-    expect([await readAt(121), issued()]).toEqual([undefined, 3])
+    expect([await readAt(166), issued()]).toEqual([undefined, 4])
   })
 
   test('no region: the option is named', async () => {
