@@ -848,6 +848,16 @@ test('in format 2.0, the query counts also if a parser has kept only its paramet
   ])
 })
 
+test.each([
+  ['leaves its key free', {}, 1],
+  ['runs if it has announced none', { 'content-length': '0' }, 0],
+])('a request whose client has hung up, and of which the host gives no body, %s', async (_what, headers, length) => {
+  const handle = async (request: Request) => Response.json((await request.text()).length)
+  const pay = fetchIdempotency(handle, { ...options(), fingerprint: () => 'any' })
+  await pay(new Request(post('', headers), { signal: AbortSignal.abort() })).catch(() => undefined)
+  expect(await (await pay(post('7'))).json()).toBe(length)
+})
+
 describe('Next.js', () => {
   const rewrite = { 'x-middleware-rewrite': 'https://shop.example/pay' }
 

@@ -32,6 +32,8 @@ export function fetchIdempotency<A extends unknown[]>(
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
     const seen = asked(await requestOf(request), request, settings.header)
+    // Of a request that has broken off, Hono's adapter gives an empty body. The answer to that must not count for its key.
+    if (seen.key.is === 'given' && request.body && mayBeCut(seen.request)) request.signal?.throwIfAborted()
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
     // All payments would look alike.
     if (isCompared && isEmptied(seen.request)) throw wasRead('Let no parser run before it, such as express.json().')
@@ -55,6 +57,8 @@ async function requestOf(request: Request): Promise<HttpRequest> {
     },
   }
 }
+
+const mayBeCut = ({ body, header }: HttpRequest): boolean => body.length === 0 && header('content-length')[0] !== '0'
 
 /** A `Request` of these two methods never has a body. */
 const isEmptied = ({ method, body, header }: HttpRequest): boolean =>
