@@ -32,14 +32,14 @@ const release: Action = {
   run: async ({ key, owner }, execute) => plainly(await execute({ type: 'lock.release', key, owner, pending: true })),
 }
 
+/** As `lockName` writes a number, a boolean, a bigint, and the start of an array or object. */
+const isValue = (text: string): boolean => String(Number(text)) === text || /^(true$|false$|-?\d+n$|[ao]\d+:)/.test(text)
+
 /** The name as `lockName` writes it, so that the library means the same lock. */
 function keyOf(segments: readonly string[]): RecordKey {
   lockName(segments.map(decoded)) // for its checks
-  if (segments.some((text) => text.startsWith('=') && /^=[[{"]/.test(decoded(text))))
-    throw new Problem(
-      'invalid',
-      'A part of a lock’s name is no JSON: that would be another lock. Take the name that alonce ls shows.',
-    )
+  if (segments.some((text) => text.startsWith('=') && !isValue(decoded(text.slice(1)))))
+    throw new Problem('invalid', 'Write what follows "=" as alonce ls does, such as =7 or =true: this would be another lock.')
   const partOf = (text: string): string =>
     text.startsWith('=') ? `=${escapePart(decoded(text.slice(1)))}` : escapePart(decoded(text))
   return `lock/${segments.map(partOf).join('/')}` as RecordKey
