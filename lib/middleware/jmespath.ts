@@ -10,7 +10,7 @@ const LITERAL = /'[^']*'|`[^`]*`/g
 /** `['user', 'id']` is a list of two texts, where `["user", "id"]` selects two members. */
 const ONLY_TEXTS = /(^|(?<!\|)\|)\s*'\s*$|(?<!contains\(\s*)[[{](\s*((\w+|"[^"]*")\s*:\s*)?'\s*,?)+[\]}]/
 /** In `'order-id' || id` the text is always taken. */
-const TEXT_FIRST = /(^|[[(,:])\s*'\s*\|\||(to_string|not_null)\(\s*'\s*[,)]/
+const TEXT_FIRST = /^\s*('\s*\|\||(to_string|not_null)\(\s*'\s*[,)])/
 /** What `powertools_base64` makes of bytes that are no UTF-8: different ones become the same text. */
 const UNDECODED = '\ufffd'
 
