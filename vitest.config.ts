@@ -1,4 +1,4 @@
-import { defineConfig } from 'vitest/config'
+import { defaultExclude, defineConfig } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 import { PATIENCE_MS, TIMEOUT_MS } from './test/support/patience.ts'
 import { standardDecorators } from './test/support/standard-decorators.ts'
@@ -6,10 +6,26 @@ import { standardDecorators } from './test/support/standard-decorators.ts'
 /** Small files that take long. In a new clone vitest goes by size, and the run would end with one of them alone on its core. */
 const LONG = /\/test\/(package|scripts|simulation|conformance|explore|demo)\//
 
+/**
+ * Files that follow each other in one process, which then loads and compiles the packages once. Not for files that mock a module.
+ * Tests of stores leave real timers behind, so they keep to themselves.
+ */
+const SHARING = {
+  stores: ['test/stores/{dynamodb,postgres,raft}/*.test.ts'],
+  worlds: [
+    'test/{bench,conformance,explore,records,scenarios,simulation}/**/*.test.ts',
+    'test/raft/{core,node}/**/*.test.ts',
+    'test/stores/{rows,quorum}-*.test.ts',
+  ],
+}
+
 class LongFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const sorted = await super.sort(files)
-    return sorted.toSorted((a, b) => Number(LONG.test(b.moduleId)) - Number(LONG.test(a.moduleId)))
+    // A process is kept only if the next file is of its project.
+    return sorted.toSorted(
+      (a, b) => a.project.name.localeCompare(b.project.name) || Number(LONG.test(b.moduleId)) - Number(LONG.test(a.moduleId)),
+    )
   }
 }
 
@@ -19,7 +35,12 @@ export default defineConfig({
   ssr: { resolve: { conditions: ['@alonce/source'] } },
   test: {
     fsModuleCache: true,
-    include: ['test/**/*.test.ts'],
+    projects: [
+      { test: { name: 'alone', include: ['test/**/*.test.ts'], exclude: [...defaultExclude, ...Object.values(SHARING).flat()] } },
+      ...Object.entries(SHARING).map(([name, include]) => ({
+        test: { name, include, isolate: false, setupFiles: 'test/support/afresh.ts' },
+      })),
+    ],
     tags: [{ name: 'slow', description: 'Left out by `npm test`, which has ten minutes. `npm run test:all` runs them.' }],
     testTimeout: TIMEOUT_MS,
     hookTimeout: TIMEOUT_MS,

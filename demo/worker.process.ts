@@ -1,5 +1,6 @@
 /** A worker: receives events from the demo over IPC, runs a function with them, and ends with the demo. */
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { flushCompileCache } from 'node:module'
 import type { Context } from 'aws-lambda'
 import { answerTo, answerToError, type PaymentsHandler, paymentsHandler } from '../functions/payments/handler.ts'
 import { httpProvider } from '../functions/payments/http-provider.ts'
@@ -79,4 +80,6 @@ async function answer({ delivery, event }: ToWorker): Promise<void> {
 
 process.on('message', (message: ToWorker) => void currentDelivery.run(message.delivery, () => answer(message)))
 process.on('disconnect', () => process.exit())
+// Node writes its compiled code at the exit, and this process will be killed.
+flushCompileCache()
 send({ type: 'ready' })

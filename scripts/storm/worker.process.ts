@@ -1,4 +1,5 @@
 /** One process of `npm run storm`: charges what it is sent. Arguments: the database's URL, and `protected` or `unprotected`. */
+import { flushCompileCache } from 'node:module'
 import pg from 'pg'
 import { withIdempotency } from '../../lib/index.ts'
 import { postgresStore } from '../../lib/stores/postgres/store.ts'
@@ -9,6 +10,9 @@ export interface Delivery {
 export interface Receipt extends Delivery {
   readonly failure?: string | undefined
 }
+
+// Node writes its compiled code at the exit, and this process will be killed.
+flushCompileCache()
 
 const [url = '', way] = process.argv.slice(2)
 const pool = new pg.Pool({ connectionString: url, max: 8 })

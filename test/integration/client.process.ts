@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { flushCompileCache } from 'node:module'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import { acquireLock, isAlonceError, type OnEvent, type Store, withIdempotency } from '../../lib/index.ts'
@@ -129,6 +130,8 @@ function work(): Promise<unknown> {
   }
 }
 
+// Node writes its compiled code at the exit, and this process may be killed.
+flushCompileCache()
 say({ ready: true })
 await once(process.stdin, 'data')
 await work().catch((error: unknown) => say({ unexpected: error instanceof Error ? `${error.message}` : String(error) }))
