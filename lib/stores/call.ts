@@ -26,6 +26,8 @@ export class Call {
   key: string | undefined
   /** It is of a lock or an operation whose lease is running: in a line, it goes before new work. */
   hasBegun = false
+  /** When the store's time was taken that its requests now carry. */
+  timedAt: ClockReading | undefined
 
   constructor(runtime: Runtime, totalTimeoutMs: number, options: SendOptions) {
     this.runtime = runtime

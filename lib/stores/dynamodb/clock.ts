@@ -13,7 +13,7 @@ const MAX_DISAGREEMENT_MS = 2000
 /** `CLOCK_SPREAD_MS` of `lib/records/late.ts` counts on it. */
 const MAX_WIDTH_MS = RESOLUTION_MS + 60_000
 /** By then our clocks may have drifted by a second, and the next lease would be longer by that. */
-const MAX_AGE_MS = 900_000
+export const MAX_AGE_MS = 900_000
 
 /**
  * DynamoDB's time, from the `Date` header of its replies. Nothing is known before the first one, so the first request of a

@@ -5,7 +5,7 @@ import type { Moment } from '../../records/time.ts'
 import type { Call } from '../call.ts'
 import type { ConditionalWrite } from './expression.ts'
 import type { Rules } from './item.ts'
-import { isConflict } from './resend.ts'
+import { isConflict, Outdated } from './resend.ts'
 import type { HeadItem } from './table.ts'
 
 interface Task {
@@ -39,11 +39,14 @@ export class CommandRun {
    *
    * A begin is for a new key, or else the refusal brings the record along. So it only ever writes where there is no record, or over the
    * very version that was read, and a late copy of it begins nothing while there is a record.
+   *
+   * @returns `undefined` if its moment has become too old: it must be sent anew
    */
-  async run(seen?: Seen): Promise<Reply> {
+  async run(seen?: Seen): Promise<Reply | undefined> {
     try {
       return await this.#run(seen)
     } catch (error) {
+      if (error instanceof Outdated) return undefined
       const isLocked = isAlonceError(error) && isConflict(error.cause)
       throw isLocked ? contended(this.#task.command.key, this.#task.call, error.cause) : error
     }

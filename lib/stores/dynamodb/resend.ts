@@ -1,8 +1,8 @@
 import { DynamoDBClient, type DynamoDBClientConfig } from '@aws-sdk/client-dynamodb'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Call } from '../call.ts'
-import { readClock } from '../server-clock.ts'
-import type { TableClock } from './clock.ts'
+import { longest, readClock } from '../server-clock.ts'
+import { MAX_AGE_MS, type TableClock } from './clock.ts'
 import { type Connections, connectionsOf, type HttpHandler } from './connections.ts'
 import { judge, type RefusedItem, type Verdict } from './errors.ts'
 import type { Item } from './fields.ts'
@@ -27,6 +27,9 @@ export type Answer<Output> =
 class TimedOut extends Error {
   override readonly name = 'TimeoutError'
 }
+
+/** The process has stood still, and a request was not sent: with its old time, a result would be expired, and a new record's fence too small. */
+export class Outdated extends Error {}
 
 /** No back-off is longer. The total time bounds the sum. */
 const MAX_PAUSE_MS = 800
@@ -76,6 +79,10 @@ export class RetryingSender {
         output = await this.#send(client, request, log)
         if (log.isForeign && this.#clock.known) throw new Error('A proxy has answered, not DynamoDB')
       } catch (error) {
+        if (log.outdated) {
+          call.resent ||= request.writes && log.isRepeated
+          throw log.outdated
+        }
         if (log.isBroken) dropIdle()
         const verdict = judge(error, tableName)
         if (request.writes && mayBeApplied(verdict, log)) call.resent = true
@@ -186,6 +193,8 @@ export class RequestLog {
   awaitsKey = false
   /** Where the last request went. */
   origin: string | undefined
+  /** As it was thrown: a client may wrap it. */
+  outdated: Outdated | undefined
 
   constructor(call: Call, clock: TableClock) {
     this.call = call
@@ -205,11 +214,14 @@ export class RequestLog {
       this.isRepeated ||= !this.#isRefused
       call.readClock()
     }
+    // Not `call.at`: the process may have been blocked since, and all its leases would seem shorter by as much.
+    const sent = readClock(call.runtime.clock)
+    // It is signed by now, and AWS refuses an old signature: so a later stop does no harm.
+    if (call.timedAt && longest(call.timedAt, sent) > MAX_AGE_MS) this.outdated = new Outdated()
+    if (this.outdated) throw this.outdated
     this.#requests++
     this.#isRefused = false
     this.isBroken = true
-    // Not `call.at`: the process may have been blocked since, and all its leases would seem shorter by as much.
-    const sent = readClock(call.runtime.clock)
     call.onRequest()
     const result = await request()
     this.isBroken = false
