@@ -90,8 +90,9 @@ function outliveLog(): void {
 
 export function printWarning(fields: object): void {
   outliveLog()
-  // An application may have put its logger there.
-  callHook('console.warn', () => console.warn(JSON.stringify(fields)))
+  // An application may have put its logger there. If that fails, a process warning would go there too, and end the process.
+  const print = async (): Promise<void> => console.warn(JSON.stringify(fields))
+  print().catch(ignore)
 }
 
 /** As `process.emitWarning`. */

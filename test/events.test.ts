@@ -16,7 +16,8 @@ describe('events', () => {
       throw new Error('ENOSPC')
     })
     emit(event('completion-failed'), undefined)
-    expect(warning.mock.calls).toEqual([['alonce: console.warn failed: ENOSPC']])
+    // Node would print it through the same console, and end the process.
+    expect(warning).not.toHaveBeenCalled()
   })
 
   test('are published on a diagnostics channel of their name', () => {
