@@ -35,6 +35,7 @@ export class Outdated extends Error {}
 const MAX_PAUSE_MS = 800
 /** New credentials that take longer are taken for lost. */
 const CREDENTIALS_MS = 5000
+const MAX_CREDENTIALS_MS = 80_000
 /** AWS takes seconds to learn of a new key, and a source such as Vault makes another each time it is asked. */
 const NEW_KEY_MS = 15_000
 const SAME_KEY_MS = 1000
@@ -334,7 +335,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
     waitingSinceMs ??= nowMs
     // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has longer: the source may be slow.
     if (nowMs - Math.min(waitingSinceMs, refreshingSinceMs) > patienceMs) {
-      patienceMs *= 4
+      patienceMs = Math.min(4 * patienceMs, MAX_CREDENTIALS_MS)
       waitingSinceMs = nowMs
       refreshingSinceMs = Number.POSITIVE_INFINITY
       refresh = undefined

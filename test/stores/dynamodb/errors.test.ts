@@ -346,6 +346,12 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect([await readAt(87), issued()]).toEqual([undefined, 4])
   })
 
+  test('L3 after a long silence, their source is still asked every 80 seconds', async () => {
+    const { readAt, failsAt, issued } = await refreshing((issued) => (issued <= 5 ? new Promise(() => undefined) : undefined))
+    for (const [index, second] of [60, 66, 87, 168].entries()) await failsAt(second, 2 + index)
+    expect([await readAt(249), issued()]).toEqual([undefined, 6])
+  })
+
   test('L3 credentials that are only slow are waited for longer each time', async () => {
     const slow = Promise.withResolvers<void>()
     const { readAt, failsAt, issued } = await refreshing(() => slow.promise)
