@@ -157,8 +157,8 @@ export interface Codec {
   readonly id: string
   /** The bytes are copied at once. Only where they are promised must they be new ones each time. */
   encode(value: unknown): Uint8Array | Promise<Uint8Array>
-  /** Must make a fresh value from the bytes each time. */
-  decode(bytes: Uint8Array): unknown
+  /** Must make a fresh value from the bytes each time. They are no `Buffer`: read a text with `TextDecoder`, not with `toString()`. */
+  readonly decode: (bytes: Uint8Array) => unknown
 }
 
 /**

@@ -146,6 +146,12 @@ function partsOf(text: string, own: readonly string[], others: readonly string[]
   // Before anything of it can get into a message.
   if (/^[a-z]+:\/\/[^/?#]*([/?#].*|%(?![\da-f]{2})[^/?#]*)@/is.test(text)) throw invalid(UNESCAPED)
   const [before = '', query = ''] = text.split(/\?(.*)/s)
+  // It would be taken for a part of the value before it.
+  const hidden = own.find((name) => query.includes(`?${name}=`))
+  if (hidden !== undefined)
+    throw invalid(
+      `has a second "?", before "${hidden}". Write "&" there, or remove it if this URL has been in use: it was ignored.`,
+    )
   const pairs = query.split('&').filter((pair) => pair !== '')
   const nameOf = (pair: string): string => pair.split('=', 1)[0] ?? ''
   const known = [...own, ...others]

@@ -858,6 +858,14 @@ test.each([
   expect(await (await pay(post('7'))).json()).toBe(length)
 })
 
+test('Hono’s stand-in for a response that was sent already is not replayed as a 200: the real one may have been a 502', async () => {
+  const handle = vi.fn(async () => new Response(null, { headers: { 'x-hono-already-sent': 'true' } }))
+  const pay = fetchIdempotency(handle, options())
+  await expect(pay(post())).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  expect((await pay(post())).status).toBe(500)
+  expect(handle).toHaveBeenCalledOnce()
+})
+
 describe('Next.js', () => {
   const rewrite = { 'x-middleware-rewrite': 'https://shop.example/pay' }
 

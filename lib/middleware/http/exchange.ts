@@ -184,6 +184,6 @@ async function judged<A>(answer: A, answers: Answers<A>, { stores, plan }: HttpS
 const streaming = (): AlonceError =>
   new AlonceError(
     'CONFIG_INVALID',
-    'The handler streams its response, or passes the request on as a proxy of Next.js does, and that can’t be stored and replayed. Return a whole body (on Lambda: no Response), or guard what the handler does with makeIdempotent instead.',
+    'The handler streams its response, sends it by itself, or passes the request on as a proxy of Next.js does, and that can’t be stored and replayed. Return a whole body (on Lambda: no Response), or guard what the handler does with makeIdempotent instead.',
     { option: 'handler' },
   )

@@ -91,7 +91,7 @@ interface Kept {
 const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
   // Not by its class: some servers replace the global one.
   isAnswer: (value): value is Response => 'bodyUsed' in Object(value) && 'status' in Object(value),
-  status: (answer) => (passesOn(answer) ? 'streams' : statusOf(answer)),
+  status: (answer) => (isStandIn(answer) ? 'streams' : statusOf(answer)),
   keep: (answer) => keep(answer, omitted),
   replay: (kept) => replayed(kept, omitted),
   problem: ({ status, headers, body }) => new Response(body, { status, headers }),
@@ -109,8 +109,11 @@ const passesOn = (answer: Response): boolean =>
   !answer.url &&
   !answer.body
 
+/** The client gets another response than this one. */
+const isStandIn = (answer: Response): boolean => passesOn(answer) || answer?.headers?.has?.('x-hono-already-sent')
+
 async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ readonly kept: Kept } | 'streams'> {
-  if (passesOn(answer)) return 'streams'
+  if (isStandIn(answer)) return 'streams'
   if (answer.headers.get('content-type')?.toLowerCase().startsWith('text/event-stream')) {
     await answer.body?.cancel()
     return 'streams'
