@@ -24,7 +24,7 @@ export async function status(session: Session): Promise<number> {
     clock:
       behindMs === undefined
         ? 'the leader’s'
-        : `${durationText(behindMs)} ${behindMs < 0 ? 'ahead of' : 'behind'} the machine's, which does no harm`,
+        : `${durationText(behindMs)} ${behindMs < 0 ? 'ahead of' : 'behind'} the machine's, which is safe; ages leave out the time for which it was down`,
     certificate: found.certificateEndsAtMs === undefined ? 'none: no TLS' : `ends ${iso(found.certificateEndsAtMs)}`,
     versions: `protocol ${versions.protocol}, rules ${versions.rules}, Node ${versions.node}`,
   }
