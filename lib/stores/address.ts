@@ -146,12 +146,6 @@ function partsOf(text: string, own: readonly string[], others: readonly string[]
   // Before anything of it can get into a message.
   if (/^[a-z]+:\/\/[^/?#]*([/?#].*|%(?![\da-f]{2})[^/?#]*)@/is.test(text)) throw invalid(UNESCAPED)
   const [before = '', query = ''] = text.split(/\?(.*)/s)
-  // It would be taken for a part of the value before it.
-  const hidden = own.find((name) => query.includes(`?${name}=`))
-  if (hidden !== undefined)
-    throw invalid(
-      `has a second "?", before "${hidden}". Write "&" there, or remove it if this URL has been in use: it was ignored.`,
-    )
   const pairs = query.split('&').filter((pair) => pair !== '')
   const nameOf = (pair: string): string => pair.split('=', 1)[0] ?? ''
   const known = [...own, ...others]
@@ -161,6 +155,12 @@ function partsOf(text: string, own: readonly string[], others: readonly string[]
       `has the unknown parameter "${unknown}". ${known.length === 0 ? 'It takes none' : `It takes ${known.join(', ')}`}.`,
     )
   const rest = pairs.filter((pair) => !own.includes(nameOf(pair)))
+  // It would be taken for a part of the value before it.
+  const hidden = own.find((name) => rest.join('&').includes(`?${name}=`))
+  if (hidden !== undefined)
+    throw invalid(
+      `has a second "?", before "${hidden}". Write "&" there, or remove it if this URL has been in use: it was ignored.`,
+    )
   return {
     url: rest.length === 0 ? before : `${before}?${rest.join('&')}`,
     place: before.slice(before.indexOf(':') + 1),
