@@ -42,6 +42,11 @@ export class Call {
     return this.#deadlineMs - this.at.monotonic
   }
 
+  /** What is left of the caller's own time. */
+  get callersMs(): number {
+    return this.#endMs - this.at.monotonic
+  }
+
   readClock(): ClockReading {
     this.at = readClock(this.runtime.clock)
     return this.at

@@ -5,8 +5,9 @@ import type { Moment } from '../../records/time.ts'
 import type { Call } from '../call.ts'
 import type { ConditionalWrite } from './expression.ts'
 import type { Rules } from './item.ts'
-import { isConflict, Outdated } from './resend.ts'
+import { isConflict } from './resend.ts'
 import type { HeadItem } from './table.ts'
+import { Outdated } from './transport.ts'
 
 interface Task {
   readonly command: Command

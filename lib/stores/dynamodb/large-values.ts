@@ -29,7 +29,7 @@ const PARALLEL = 4
 /** An answer brings so much at most. */
 const PAGE_BYTES = 1024 * 1024
 /** The slowest line that large values are sent over: 4 Mbit/s, of which the encoding in JSON takes a quarter. */
-const MIN_BYTES_PER_MS = 375
+export const MIN_BYTES_PER_MS = 375
 
 /**
  * In the head a large checkpoint is this and its pointer. No other checkpoint begins like this: the id of its codec comes

@@ -1,18 +1,18 @@
-import { DynamoDBClient, type DynamoDBClientConfig } from '@aws-sdk/client-dynamodb'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Call } from '../call.ts'
-import { longest, readClock } from '../server-clock.ts'
-import { MAX_AGE_MS, type TableClock } from './clock.ts'
-import { type Connections, connectionsOf, type HttpHandler } from './connections.ts'
+import type { TableClock } from './clock.ts'
 import { judge, type RefusedItem, type Verdict } from './errors.ts'
 import type { Item } from './fields.ts'
-import type { CommandSender, Settings } from './options.ts'
+import type { Settings } from './options.ts'
+import { type Client, clientOf, RequestLog } from './transport.ts'
 
 /** One step of a command. `build` makes the same request each time: the SDK's command objects are good for one sending. */
 export interface Request {
   readonly writes: boolean
   /** How long its body, or the answer's, may take on a slow line. */
   readonly transferMs?: number
+  /** Doubt about it ends the attempt. So the end of `totalTimeoutMs` cuts no sending off, while there is none. */
+  readonly isTransaction?: boolean
   build(): object
 }
 
@@ -28,19 +28,8 @@ class TimedOut extends Error {
   override readonly name = 'TimeoutError'
 }
 
-/** The process has stood still, and a request was not sent: with its old time, a result would be expired, and a new record's fence too small. */
-export class Outdated extends Error {}
-
 /** No back-off is longer. The total time bounds the sum. */
 const MAX_PAUSE_MS = 800
-/** New credentials that take longer are taken for lost. */
-const CREDENTIALS_MS = 5000
-const MAX_CREDENTIALS_MS = 80_000
-/** AWS takes seconds to learn of a new key, and a source such as Vault makes another each time it is asked. */
-const NEW_KEY_MS = 15_000
-const SAME_KEY_MS = 1000
-/** A good key may lack the right for some request. One that has been denied for so long, and has not written, is no good. */
-const DENIED_MS = 2000
 
 /** Sends requests, again where that can help, within the bounds of a call. */
 export class RetryingSender {
@@ -119,7 +108,8 @@ export class RetryingSender {
   /** One sending through the client, which may retry by itself, within the time of one request. */
   async #send({ transport, connections }: Client, request: Request, log: RequestLog): Promise<unknown> {
     const { transferMs = 0 } = request
-    const timeoutMs = Math.min(this.#settings.requestTimeoutMs + transferMs, log.call.remainingMs)
+    const leftMs = request.isTransaction && !log.call.resent ? log.call.callersMs : log.call.remainingMs
+    const timeoutMs = Math.min(this.#settings.requestTimeoutMs + transferMs, leftMs)
     let settle: (nowMs: number) => void = () => undefined
     try {
       const sent = transport(request.build(), log, request.writes)
@@ -175,223 +165,3 @@ const undated = (): AlonceError =>
     'CONFIG_INVALID',
     'DynamoDB’s reply lacks the header "Date" or "x-amzn-requestid", which the store needs. Let proxies pass both. Instead of a test double, use memoryStore() or DynamoDB Local.',
   )
-
-/** What became of the HTTP requests of one sending. The client may make several of one `send`. */
-export class RequestLog {
-  readonly call: Call
-  readonly #clock: TableClock
-  readonly abort: AbortController = new AbortController()
-  #requests = 0
-  /** The last request was not applied, says its answer. An internal error (5xx) does not say it, and a success may break off in its body. */
-  #isRefused = false
-  /** An earlier request than the last may have been applied. */
-  isRepeated = false
-  /** The last request went out, and no response came. */
-  isBroken = false
-  /** The last response was not DynamoDB's, whose every one has a request id: a proxy answered, and its clock may be wrong. */
-  isForeign = false
-  /** The key was refused, which the transport tells only when it has a new one. */
-  awaitsKey = false
-  /** Where the last request went. */
-  origin: string | undefined
-  /** As it was thrown: a client may wrap it. */
-  outdated: Outdated | undefined
-
-  constructor(call: Call, clock: TableClock) {
-    this.call = call
-    this.#clock = clock
-  }
-
-  /** The same, or nobody has seen the requests. */
-  get isUnsure(): boolean {
-    return this.isRepeated || this.#requests === 0
-  }
-
-  /** Makes an HTTP request, and notes it and the server's time in its reply. `request` gives raw responses, errors too. */
-  async note<R extends HandlerResult>({ request: to }: HandlerArgs, request: () => Promise<R>): Promise<R> {
-    const { call } = this
-    this.origin = to && `${to.hostname}:${to.port}`
-    if (this.#requests > 0) {
-      this.isRepeated ||= !this.#isRefused
-      call.readClock()
-    }
-    // Not `call.at`: the process may have been blocked since, and all its leases would seem shorter by as much.
-    const sent = readClock(call.runtime.clock)
-    // It is signed by now, and AWS refuses an old signature: so a later stop does no harm.
-    if (call.timedAt && longest(call.timedAt, sent) > MAX_AGE_MS) this.outdated = new Outdated()
-    if (this.outdated) throw this.outdated
-    this.#requests++
-    this.#isRefused = false
-    this.isBroken = true
-    call.onRequest()
-    const result = await request()
-    this.isBroken = false
-    const received = call.onAnswer()
-    const { statusCode = 0, headers = {} } = (result.response ?? {}) as RawResponse
-    this.isForeign = header(headers, 'x-amzn-requestid') === undefined
-    const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
-    this.#isRefused = isAnswered && statusCode >= 300
-    if (isAnswered) this.#clock.observe({ stampMs: Date.parse(header(headers, 'date') ?? ''), sent, received })
-    return result
-  }
-}
-
-interface HandlerResult {
-  readonly response?: unknown
-}
-
-interface RawResponse {
-  readonly statusCode?: number
-  readonly headers?: { readonly [name: string]: string }
-}
-
-const header = (headers: { readonly [name: string]: string }, name: string): string | undefined =>
-  headers[name] ?? Object.entries(headers).find(([candidate]) => candidate.toLowerCase() === name)?.[1]
-
-interface Client {
-  readonly transport: Transport
-  readonly connections: Connections
-}
-
-/** Sends a command through a client, notes each HTTP request in the log, and ends when the log's signal aborts. */
-type Transport = (command: object, log: RequestLog, writes?: boolean) => Promise<unknown>
-
-/** The log goes with a command's input, under a symbol: no serializer looks at those. */
-const LOG: unique symbol = Symbol('log')
-interface LoggedInput {
-  [LOG]?: RequestLog
-}
-interface HandlerArgs {
-  readonly input: LoggedInput
-  readonly request?: { readonly hostname: string; readonly port?: number }
-}
-/** As much of the SDK's middleware as we use. */
-type Middleware = (next: (args: HandlerArgs) => Promise<HandlerResult>) => (args: HandlerArgs) => Promise<HandlerResult>
-interface MiddlewareStack {
-  add(middleware: Middleware, options: object): void
-  remove(name: string): boolean
-}
-interface SdkCommand {
-  readonly input: LoggedInput
-  readonly middlewareStack?: MiddlewareStack
-}
-/** What we use of our own client. */
-interface SdkClient extends CommandSender {
-  readonly middlewareStack: MiddlewareStack
-  readonly config: {
-    readonly region: () => Promise<string>
-    credentials(options: { readonly forceRefresh: boolean }): Promise<{ readonly accessKeyId: string }>
-    readonly requestHandler: HttpHandler & { handle(request: unknown, options: object): Promise<HandlerResult> }
-  }
-}
-
-/** Below the SDK's retries and its deserializer: there each raw response is seen, errors too. */
-const INNERMOST = { step: 'deserialize', priority: 'low', name: 'alonceRequests' } as const
-
-/** In the place of the SDK's: its signing has to stand after something of this name. */
-const NO_RETRIES = { step: 'finalizeRequest', priority: 'high', name: 'retryMiddleware' } as const
-
-function clientOf({ client, clientConfig }: Settings): Client {
-  if (!client) return ownClient(clientConfig)
-  return { transport: throughClient(client), connections: connectionsOf((client as Partial<SdkClient>).config) }
-}
-
-/** The caller's client stays as it is: what we add, we add to each command. */
-export const throughClient =
-  (client: CommandSender): Transport =>
-  async (command, log) => {
-    ;(command as SdkCommand).middlewareStack?.add((next) => (args) => log.note(args, () => next(args)), INNERMOST)
-    return client.send(command, { abortSignal: log.abort.signal })
-  }
-
-/**
- * A client of our own, and one middleware for all its commands. Commands with middleware of their own, or options of `send`,
- * would have the SDK put the chain of its middleware together for each of them, a fifth of the processor time of a call. So the
- * middleware finds its log with the command's input, and gives the signal to the HTTP handler itself.
- *
- * The SDK's own retries are off: they would hide from us which sending was answered, and have no bound in time. What is left of them would
- * take a twentieth of each call.
- */
-function ownClient(config: DynamoDBClientConfig): Client {
-  /** When the first command came after the last HTTP request. Infinity: there has been none yet. */
-  let waitingSinceMs: number | undefined = Number.POSITIVE_INFINITY
-  /** When the first command came that made this client fetch new credentials. */
-  let refreshingSinceMs = Number.POSITIVE_INFINITY
-  let patienceMs = CREDENTIALS_MS
-  let refresh: Promise<boolean> | undefined
-  let keptUntilMs = Number.NEGATIVE_INFINITY
-  /** The first denial since the last write. The key may be revoked, or the machine's role: the SDK takes that when a source fails. */
-  let deniedSinceMs: number | undefined
-  const noting: Middleware = (next) => (args) => {
-    const log = args.input[LOG]
-    if (!log) return next(args)
-    waitingSinceMs = undefined
-    return log.note(args, () => requestHandler.handle(args.request, { abortSignal: log.abort.signal }))
-  }
-  let client = sdkClient(config, noting)
-  const { requestHandler, region } = client.config
-  const transport: Transport = async (command, log, writes) => {
-    const nowMs = log.call.at.monotonic
-    waitingSinceMs ??= nowMs
-    // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has longer: the source may be slow.
-    if (nowMs - Math.min(waitingSinceMs, refreshingSinceMs) > patienceMs) {
-      patienceMs = Math.min(4 * patienceMs, MAX_CREDENTIALS_MS)
-      waitingSinceMs = nowMs
-      refreshingSinceMs = Number.POSITIVE_INFINITY
-      refresh = undefined
-      client = sdkClient({ ...config, region, requestHandler: requestHandler as never }, noting)
-    }
-    ;(command as SdkCommand).input[LOG] = log
-    const asked = client
-    try {
-      const output = await asked.send(command)
-      if (asked === client) patienceMs = CREDENTIALS_MS
-      if (writes) deniedSinceMs = undefined
-      return output
-    } catch (error) {
-      if (asked !== client) throw error
-      patienceMs = CREDENTIALS_MS
-      waitingSinceMs = undefined
-      const { name, message } = Object(error)
-      // The SDK tells their end by this machine's clock, which may be behind. It keeps a key that was revoked, and an answer without one.
-      const isNoKey = /^UnrecognizedClient/.test(name) || /credential object is not valid/.test(message)
-      const isDenied = /^(AccessDenied|InvalidSignature)/.test(name)
-      if (isDenied) deniedSinceMs ??= nowMs
-      const isUnknown = (isNoKey || (isDenied && nowMs - (deniedSinceMs ?? nowMs) >= DENIED_MS)) && nowMs > keptUntilMs
-      const isExpired = /^ExpiredToken/.test(name)
-      log.awaitsKey = isNoKey || isUnknown || isExpired
-      if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
-      else if (!isExpired) {
-        // Another request may have asked for the new key, which the next sending of this one needs too.
-        if (isNoKey) await refresh
-        throw error
-      }
-      refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
-      refresh = hasNewKey(asked)
-      if (!(await refresh) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
-      if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
-      throw error
-    }
-  }
-  return { transport, connections: connectionsOf(client.config) }
-}
-
-/** Asks the source of the credentials again. */
-async function hasNewKey({ config }: SdkClient): Promise<boolean> {
-  const keyOf = (forceRefresh: boolean) =>
-    config.credentials({ forceRefresh }).then(
-      ({ accessKeyId }) => accessKeyId,
-      () => undefined,
-    )
-  const [old, next = old] = await Promise.all([keyOf(false), keyOf(true)])
-  return next !== old
-}
-
-function sdkClient(config: DynamoDBClientConfig, innermost: Middleware): SdkClient {
-  // The SDK would never read its credentials file again, which somebody may keep fresh. For its retry mode it need not.
-  const files = { ignoreCache: true, retryMode: 'standard' }
-  const client = new DynamoDBClient({ ...files, ...config, maxAttempts: 1, cacheMiddleware: true }) as unknown as SdkClient
-  if (client.middlewareStack.remove(NO_RETRIES.name)) client.middlewareStack.add((next) => next, NO_RETRIES)
-  client.middlewareStack.add(innermost, INNERMOST)
-  return client
-}

@@ -19,6 +19,7 @@ import {
 import { contended } from './execute.ts'
 import { type Item, memberName } from './fields.ts'
 import { address, type Rules } from './item.ts'
+import { MIN_BYTES_PER_MS } from './large-values.ts'
 import { attemptRules, complete } from './operation-writes.ts'
 import type { Answer, Request } from './resend.ts'
 import { HeadItem, type Table } from './table.ts'
@@ -45,7 +46,11 @@ export async function transact(table: Table, task: TransactionTask): Promise<Tra
   const { key } = command
   const rules: Rules = attemptRules
   const head = new HeadItem(table, { key, rules, call })
-  const send = (own: TransactWriteItem): Promise<Answer<unknown>> => table.requests.deliver(transaction([own, ...items]), call)
+  const send = (own: TransactWriteItem): Promise<Answer<unknown>> => {
+    const request = transaction([own, ...items])
+    call.extend(request.transferMs)
+    return table.requests.deliver(request, call)
+  }
   let answer = await send({ Update: head.updateOf(complete(command, moment)) })
   for (let round = 0; round < MAX_ROUNDS; round++) {
     if (!answer.refused) return { outcome: 'completed' }
@@ -63,10 +68,11 @@ export async function transact(table: Table, task: TransactionTask): Promise<Tra
  * By its token DynamoDB recognises a transaction when it is sent again within ten minutes. The token is the same for the same
  * items only: DynamoDB refuses one token with two contents.
  */
-function transaction(TransactItems: TransactWriteItem[]): Request {
+function transaction(TransactItems: TransactWriteItem[]): Required<Request> {
   const content = JSON.stringify(TransactItems, bytesAsText)
   const ClientRequestToken = sha256(content).slice(0, 36)
-  return { writes: true, build: () => new TransactWriteItemsCommand({ TransactItems, ClientRequestToken }) }
+  const build = (): object => new TransactWriteItemsCommand({ TransactItems, ClientRequestToken })
+  return { writes: true, isTransaction: true, transferMs: Buffer.byteLength(content) / MIN_BYTES_PER_MS, build }
 }
 
 function verdictOf(reply: Reply): Transacted {
@@ -75,8 +81,11 @@ function verdictOf(reply: Reply): Transacted {
   throw new AlonceError('RECORD_UNREADABLE', `A completion was answered with "${reply.outcome}". Please report it.`)
 }
 
-const bytesAsText = (_name: string, value: unknown): unknown =>
-  value instanceof Uint8Array ? Buffer.from(value).toString('base64') : value
+/** `value` of a Buffer is a list of its numbers, and thrice as long. */
+function bytesAsText(this: { readonly [name: string]: unknown }, name: string, value: unknown): unknown {
+  const given = this[name]
+  return isUint8Array(given) ? Buffer.from(given).toString('base64') : value
+}
 
 /**
  * A condition on a lock's head, in lib-dynamodb's values: the owner holds it, alone or with others, under this very fence. That
