@@ -41,15 +41,18 @@ export class CommandRun {
    * A begin is for a new key, or else the refusal brings the record along. So it only ever writes where there is no record, or over the
    * very version that was read, and a late copy of it begins nothing while there is a record.
    *
-   * @returns `undefined` if its moment has become too old: it must be sent anew
+   * @returns `undefined` if its moment has become too old: it must be sent anew. One that asks for a lease fails then.
    */
   async run(seen?: Seen): Promise<Reply | undefined> {
     try {
       return await this.#run(seen)
     } catch (error) {
+      const { command, call } = this.#task
+      // Others may have done the work meanwhile, and the caller may have given its lease up.
+      if (error instanceof Outdated && 'leaseMs' in command) throw stoodStill(command.key, call)
       if (error instanceof Outdated) return undefined
       const isLocked = isAlonceError(error) && isConflict(error.cause)
-      throw isLocked ? contended(this.#task.command.key, this.#task.call, error.cause) : error
+      throw isLocked ? contended(command.key, call, error.cause) : error
     }
   }
 
@@ -93,6 +96,12 @@ export class CommandRun {
     throw contended(command.key, call)
   }
 }
+
+const stoodStill = (key: RecordKey, call: Call): AlonceError =>
+  new AlonceError('STORE_UNAVAILABLE', 'This process has stood still for too long. Try again.', {
+    key,
+    maybeApplied: call.resent,
+  })
 
 /** Each time that we had read the record, others changed it before we could write. */
 export const contended = (key: RecordKey, call: Call, cause?: unknown): AlonceError =>

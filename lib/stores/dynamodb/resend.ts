@@ -11,7 +11,10 @@ export interface Request {
   readonly writes: boolean
   /** How long its body, or the answer's, may take on a slow line. */
   readonly transferMs?: number
-  /** Doubt about it ends the attempt. So the end of `totalTimeoutMs` cuts no sending off, while there is none. */
+  /**
+   * Doubt about it ends the attempt. Until there is some, the end of `totalTimeoutMs` cuts no sending off, and `transferMs` does not count:
+   * one that is lost must leave time for the next.
+   */
   readonly isTransaction?: boolean
   build(): object
 }
@@ -107,9 +110,11 @@ export class RetryingSender {
 
   /** One sending through the client, which may retry by itself, within the time of one request. */
   async #send({ transport, connections }: Client, request: Request, log: RequestLog): Promise<unknown> {
-    const { transferMs = 0 } = request
-    const leftMs = request.isTransaction && !log.call.resent ? log.call.callersMs : log.call.remainingMs
-    const timeoutMs = Math.min(this.#settings.requestTimeoutMs + transferMs, leftMs)
+    const { requestTimeoutMs } = this.#settings
+    const timeoutMs =
+      request.isTransaction && !log.call.resent
+        ? Math.min(requestTimeoutMs, log.call.callersMs)
+        : Math.min(requestTimeoutMs + (request.transferMs ?? 0), log.call.remainingMs)
     let settle: (nowMs: number) => void = () => undefined
     try {
       const sent = transport(request.build(), log, request.writes)

@@ -103,9 +103,10 @@ class DynamoDBStore implements Store {
   async #execute<C extends Command>(command: C, call: Call, options: SendOptions): Promise<ReplyTo<C>> {
     const seen = this.#isClear(call) ? undefined : await this.#learnTime(command.key, call)
     const { key } = command
-    const sent = this.#values ? await this.#values.storeSeparately<Command>(command, this.now(call.at).latest, call) : command
+    const { at } = call
+    const sent = this.#values ? await this.#values.storeSeparately<Command>(command, this.now(at).latest, call) : command
     const task = { command: sent, rules: this.#rulesFor(key), call, moment: this.#clock.moment(call.at, options) }
-    call.timedAt = call.at
+    call.timedAt = at
     const reply = await new CommandRun(this.#head(key, call), task).run(seen)
     call.timedAt = undefined
     if (!reply) return this.#execute(command, call, { ...options, resent: call.resent, firstSentAtMs: task.moment.sentAtMs })
