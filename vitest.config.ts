@@ -13,8 +13,8 @@ const LONG = /\/test\/(package|scripts|simulation|conformance|explore|demo)\//
 const SHARING = {
   stores: ['test/stores/{dynamodb,postgres,raft}/*.test.ts'],
   worlds: [
-    'test/{bench,conformance,explore,records,scenarios,simulation}/**/*.test.ts',
-    'test/raft/{core,node}/**/*.test.ts',
+    'test/{bench,conformance,explore,idempotency,lease,lock,middleware,records,scenarios,simulation}/**/*.test.ts',
+    'test/{raft/core,raft/group,raft/node,server/state}/**/*.test.ts',
     'test/stores/{rows,quorum}-*.test.ts',
   ],
 }

@@ -1,9 +1,8 @@
 import { once } from 'node:events'
 import { flushCompileCache } from 'node:module'
 import { setTimeout as delay } from 'node:timers/promises'
-import { Redis } from 'ioredis'
+import type { Redis } from 'ioredis'
 import { acquireLock, isAlonceError, type OnEvent, type Store, withIdempotency } from '../../lib/index.ts'
-import { dynamodbStore } from '../../lib/stores/dynamodb/store.ts'
 import { redisStore } from '../../lib/stores/redis.ts'
 import { sqliteStore } from '../../lib/stores/sqlite.ts'
 import type { Execution } from '../support/history.ts'
@@ -13,14 +12,16 @@ import { isPatient, LEASE_MS, type Line, type Orders, type Place, sharedNow } fr
 /** One process of the integration tests: contends for a lock, or calls an operation, many times at once. */
 const orders = JSON.parse(process.argv[2] ?? '') as Orders
 
-const redis = 'redis' in orders.place ? new Redis(orders.place.redis) : undefined
-const store = open(orders.place)
+// Each process loads only the client that it needs.
+const redis = 'redis' in orders.place ? new (await import('ioredis')).Redis(orders.place.redis) : undefined
+const store = await open(orders.place)
 
-function open(place: Place): Store {
+async function open(place: Place): Promise<Store> {
   // The machine may be busy with other tests: what is tested here is not how fast it is.
   const patience = { requestTimeoutMs: 60_000, totalTimeoutMs: 300_000 }
   if ('path' in place) return sqliteStore({ path: place.path, ...patience })
   if ('redis' in place) return redisStore({ client: redis as Redis, ...patience })
+  const { dynamodbStore } = await import('../../lib/stores/dynamodb/store.ts')
   const { tableName, endpoint } = place
   const clientConfig = { endpoint, region: 'us-east-1', credentials: { accessKeyId: 'fake', secretAccessKey: 'fake' } }
   return dynamodbStore({ tableName, clientConfig, ...patience })

@@ -70,7 +70,7 @@ describe('the published package', () => {
   })
 
   test('publint finds nothing', async () => {
-    expect(await run(bin('publint'), ['--strict', installed], folder)).toContain('All good!')
+    expect(await run(bin('publint'), ['--strict', tarball], folder)).toContain('All good!')
   })
 
   test('the types of every subpath resolve', { tags: 'slow' }, async () => {
