@@ -90,15 +90,37 @@ function outliveLog(): void {
 
 export function printWarning(fields: object): void {
   outliveLog()
-  // An application may have put its logger there. If that fails, a process warning would go there too, and end the process.
+  // An application may have put its logger there. If that fails, a process warning would only go there too.
   const print = async (): Promise<void> => console.warn(JSON.stringify(fields))
   print().catch(ignore)
 }
 
-/** As `process.emitWarning`. */
+/**
+ * As `process.emitWarning`. Node hands the warning to the console and to the listeners in a tick of its own, where a logger that throws
+ * would end the process. So that one tick is guarded.
+ */
 export function emitWarning(...warning: [message: string, options?: { readonly type?: string; readonly code?: string }]): void {
   outliveLog()
+  let unguard = ignore
+  process.nextTick(() => {
+    unguard = guardListeners()
+  })
   process.emitWarning(...warning)
+  process.nextTick(() => unguard())
+}
+
+function guardListeners(): () => void {
+  const { emit } = process
+  process.emit = (...event: unknown[]) => {
+    try {
+      return Reflect.apply(emit, process, event)
+    } catch {
+      return true
+    }
+  }
+  return () => {
+    process.emit = emit
+  }
 }
 
 const warnOf =

@@ -16,7 +16,7 @@ describe('events', () => {
       throw new Error('ENOSPC')
     })
     emit(event('completion-failed'), undefined)
-    // Node would print it through the same console, and end the process.
+    // Node would print it through the same console.
     expect(warning).not.toHaveBeenCalled()
   })
 
@@ -64,6 +64,25 @@ describe('events', () => {
     const ended = promisify(execFile)(process.execPath, args, { cwd: join(import.meta.dirname, '..') })
     await expect(ended).rejects.toMatchObject({ code: 1, stderr: expect.stringContaining('subscriber broke') })
   })
+
+  test.each(['console.error = log', "process.on('warning', log)"])(
+    'I37 a warning that goes to a logger that throws does not end the process: %s',
+    async (routing) => {
+      const script = `
+        import { setImmediate as turn } from 'node:timers/promises'
+        import { withLock } from 'alonce'
+        import { memoryStore } from 'alonce/memory'
+        const log = () => { throw new Error('ENOSPC') }
+        ${routing}
+        await withLock({ store: memoryStore(), key: 'k', onEvent: log }, () => turn())
+        await turn()
+        console.log('done')
+        process.emitWarning('that of the application is left alone')`
+      const args = ['--conditions=@alonce/source', '--input-type=module', '--eval', script]
+      const ended = promisify(execFile)(process.execPath, args, { cwd: join(import.meta.dirname, '..') })
+      await expect(ended).rejects.toMatchObject({ code: 1, stdout: 'done\n' })
+    },
+  )
 
   test('a listener that throws does not disturb the code that is protected', () => {
     const warning = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
