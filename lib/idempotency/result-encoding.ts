@@ -136,7 +136,7 @@ const UNSTORABLE_BECAUSE: { readonly [code: string]: string } = {
 function recallUnstorable(result: StoredResult, key: string): AlonceError {
   const because = Object.hasOwn(UNSTORABLE_BECAUSE, result.codec) ? UNSTORABLE_BECAUSE[result.codec] : undefined
   if (because === undefined) throw unreadable(`its outcome has the unknown reason "${result.codec}"`, key)
-  const message = `The operation has run, but ${because}, so there is nothing to replay. Return a reference instead of the data.`
+  const message = `The operation has run, but ${because}, so there is nothing to replay. Return plain JSON, or a reference to it.`
   return new AlonceError(result.codec as ErrorCode, message, { key })
 }
 
@@ -173,20 +173,30 @@ export const jsonCodec: Codec = {
 
 function refuseHollow(name: string, value: unknown): unknown {
   const isTask = name === '' && typeof value === 'function'
-  if (isTask || (typeof value === 'object' && value !== null && isHollow(value)))
+  if (isTask || (typeof value === 'object' && value !== null && isHollow(value, name !== '')))
     throw new TypeError(`a ${nameOf(value)} is {} as JSON`)
   return value
 }
 
 /** Whether JSON loses what it holds: a `Map`, an error, a promise, a response, a stream, an `Observable`. */
-export function isHollow(value: object): boolean {
+export function isHollow(value: object, mayBeEmpty = false): boolean {
   if (Array.isArray(value) || ArrayBuffer.isView(value)) return false
   if (isPlain(value)) return Object.hasOwn(value, Symbol.asyncIterator)
   if (isNativeError(value) || isPromise(value)) return true
-  return (
-    [Symbol.asyncIterator, 'pipe', 'bodyUsed'].some((name) => name in value) ||
-    Object.values(value).every((member) => typeof member === 'function')
-  )
+  if ([Symbol.asyncIterator, 'pipe', 'bodyUsed'].some((name) => name in value)) return true
+  if (mayBeEmpty && Reflect.ownKeys(value).length === 0) return classHolds(value)
+  return Object.values(value).every((member) => typeof member === 'function')
+}
+
+/** Whether its class shows that an instance without members holds something: by a getter, data, a symbol or a private field. */
+function classHolds(value: object): boolean {
+  if (isPlain(value)) return false
+  const prototype: object = Object.getPrototypeOf(value)
+  const tells = (name: string | symbol): boolean => {
+    const member: unknown = Object.getOwnPropertyDescriptor(prototype, name)?.value
+    return typeof name === 'symbol' || typeof member !== 'function' || String(member).includes('.#')
+  }
+  return Reflect.ownKeys(prototype).some(tells) || classHolds(prototype)
 }
 
 export const nameOf = (value: object): string => value.constructor?.name || 'class instance'

@@ -1,5 +1,5 @@
 import { gzipSync } from 'node:zlib'
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
 import {
   type Codec,
   jsonCodec,
@@ -107,5 +107,35 @@ test('an operation without a storable result says what to do', async () => {
   expect(recalled).toMatchObject({
     kind: 'rethrow',
     error: { code: 'RESULT_TOO_LARGE', message: expect.stringContaining('reference'), key: 'k' },
+  })
+})
+
+describe('an instance without members, within a result', () => {
+  class Account {
+    describe(): string {
+      return 'none'
+    }
+  }
+  class Money {
+    readonly #cents = 1250
+    cents(): number {
+      return this.#cents
+    }
+  }
+
+  test('I24 is kept: a provider’s client makes one of each part that an answer lacks', async () => {
+    const bytes = await jsonCodec.encode({ id: 't1', account: new Account(), others: [new Account()] })
+    expect(jsonCodec.decode(bytes)).toEqual({ id: 't1', account: {}, others: [{}] })
+  })
+
+  test.each([
+    ['a private field', new Money()],
+    ['a getter', Object.create(Object.defineProperty({}, 'cents', { get: () => 1250 }))],
+    ['a hidden member', Object.defineProperty(new Account(), 'cents', { value: 1250 })],
+    ['inherited data', Object.create({ cents: 1250 })],
+    ['an iterator', Object.create({ [Symbol.iterator]: () => [1250].values() })],
+    ['a type of the language', new WeakRef(Account)],
+  ])('I24 is refused if %s shows that it holds more', (_what, price) => {
+    expect(() => jsonCodec.encode({ id: 't1', price })).toThrow('is {} as JSON')
   })
 })
