@@ -12,8 +12,8 @@ export interface Request {
   /** How long its body, or the answer's, may take on a slow line. */
   readonly transferMs?: number
   /**
-   * Doubt about it ends the attempt. Until there is some, the end of `totalTimeoutMs` cuts no sending off, and `transferMs` does not count:
-   * one that is lost must leave time for the next.
+   * Doubt about it ends the attempt. Until there is some, the end of `totalTimeoutMs` cuts no sending off, and `transferMs` counts
+   * instead of a request's time, not on top: one that is lost must leave time for the next.
    */
   readonly isTransaction?: boolean
   build(): object
@@ -111,10 +111,11 @@ export class RetryingSender {
   /** One sending through the client, which may retry by itself, within the time of one request. */
   async #send({ transport, connections }: Client, request: Request, log: RequestLog): Promise<unknown> {
     const { requestTimeoutMs } = this.#settings
+    const { transferMs = 0 } = request
     const timeoutMs =
       request.isTransaction && !log.call.resent
-        ? Math.min(requestTimeoutMs, log.call.callersMs)
-        : Math.min(requestTimeoutMs + (request.transferMs ?? 0), log.call.remainingMs)
+        ? Math.min(Math.max(requestTimeoutMs, transferMs), log.call.callersMs)
+        : Math.min(requestTimeoutMs + transferMs, log.call.remainingMs)
     let settle: (nowMs: number) => void = () => undefined
     try {
       const sent = transport(request.build(), log, request.writes)

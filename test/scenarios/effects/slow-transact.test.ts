@@ -28,10 +28,18 @@ describe.skipIf(dynamodbMissing)('a transaction that takes long', () => {
     const { world, accounts, actor, options } = await answeredAfter(3200)
     const items = [...'abcde'].map((id) => accounts.open(id, { note: 'x'.repeat(300_000) }))
     expect(await world.run(withIdempotency(options, (operation) => operation.transact(items, 'paid')))).toBe('paid')
-    expect(sent(actor, 'transact')).toBe(2)
+    expect(sent(actor, 'transact')).toBe(1)
   })
 
-  test('I34 but not at first: a large one that is lost is sent again within a short invocation', async () => {
+  test('I34 is not put in doubt by an upload that takes longer than a small request may', async () => {
+    const { world, accounts, actor, lambda, options } = await answeredAfter(1600)
+    const items = [...'abcde'].map((id) => accounts.open(id, { note: 'x'.repeat(300_000) }))
+    const call = withIdempotency({ ...options, context: lambda(3000) }, (operation) => operation.transact(items, 'paid'))
+    expect(await world.run(call)).toBe('paid')
+    expect(sent(actor, 'transact')).toBe(1)
+  })
+
+  test('I34 one of 300 KB that is lost is sent again within a short invocation', async () => {
     const { world, accounts, actor, lambda, options } = await answeredAfter(150)
     actor.wire.hold('transact')
     const items = [accounts.open('a', { note: 'x'.repeat(300_000) })]
