@@ -51,7 +51,8 @@ function requestsOf(options: AcquireOptions, entrance: ApiFunction, fn: unknown)
   // Other libraries take the work here.
   if (typeof fn === 'function') throw configInvalid('fn', 'would never run. Use withLock.')
   const settings = lockSettings(options, entrance)
-  return lockRequests(settings, typeof settings.key === 'function' ? settings.key() : settings.key, options.context)
+  const { key } = settings
+  return lockRequests(settings, typeof key === 'function' ? key() : key, options.context)
 }
 
 /** The refusal as an error. */

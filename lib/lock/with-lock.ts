@@ -42,7 +42,9 @@ export async function withLock(options: WithLockOptions, fn: (lock: Lock) => unk
   checkWrappable(fn, 'fn')
   const settings = lockSettings(options, 'withLock')
   checkCall(undefined, options.context)
-  const key = typeof settings.key === 'function' ? settings.key() : settings.key
+  // Not as a method of the settings: one that has lost its object would find members missing, and name another lock.
+  const { key: given } = settings
+  const key = typeof given === 'function' ? given() : given
   return runUnder(await enter(settings, key, options.context), fn as (lock: Lock | undefined) => unknown)
 }
 

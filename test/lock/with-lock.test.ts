@@ -16,6 +16,18 @@ function setUp() {
 }
 
 describe('withLock', () => {
+  test('V1 a method that is given as the key without its object fails, and names no other lock', async () => {
+    const account = {
+      id: 7,
+      lockKey() {
+        return `account:${this.id}`
+      },
+    }
+    const options = { store: setUp().store, key: account.lockKey }
+    await expect(withLock(options, () => 'held')).rejects.toThrow(TypeError)
+    await expect(acquireLock(options)).rejects.toThrow(TypeError)
+  })
+
   test('a call that was called off during an outage does not run unprotected', async () => {
     const { world, store, wire, onEvent } = setUp()
     const off = new AbortController()
