@@ -435,6 +435,19 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
+  test.skipIf(serverMissing('postgres'))('PostgreSQL: a column that takes a begin, but no result', async () => {
+    const table = name()
+    const client = new pg.Client(serverUrl('postgres'))
+    await client.connect()
+    onTestFinished(() => client.end())
+    await client.query(postgresTable(table).replace('body text', 'body varchar(400)'))
+    const url = `${serverUrl('postgres')}?table=${table}`
+    const finding = (await wrongWith(url))['postgres.table']
+    expect(finding).toMatchObject({ severity: 'error' })
+    await client.query(finding?.remedy ?? '')
+    expect(await wrongWith(url)).not.toHaveProperty(['postgres.table'])
+  })
+
   test.skipIf(serverMissing('postgres'))('PostgreSQL: of two roles that create the table at once, one is refused', async () => {
     const [table, schemas] = [name(), [name(), name()]]
     const client = new pg.Client(serverUrl('postgres'))

@@ -67,6 +67,7 @@ const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_re
   pg_has_role('pg_read_all_stats', 'USAGE')::text AS sees,
   (current_setting('synchronous_standby_names') <> '')::text AS standbys,
   (SELECT relpersistence::text FROM pg_class WHERE oid = to_regclass($1)) AS persistence,
+  (SELECT format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = 'body' AND atttypmod > 0) AS narrow,
   EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
     WHERE i.indrelid = to_regclass($1) AND i.indisunique AND i.indnkeyatts = 1 AND a.attname = 'key')::text AS keyed`
 
@@ -136,7 +137,7 @@ function replicaFindings({ replica, commits, followers, connected, standbys, see
   return [{ check, severity: 'warning', found: `there are ${which}: a failover to one forgets the last commits`, remedy }]
 }
 
-function tableFinding({ found, persistence, keyed }: Answer, table: string): Finding {
+function tableFinding({ found, persistence, keyed, narrow }: Answer, table: string): Finding {
   const check = 'postgres.table'
   if (persistence === 'u')
     return {
@@ -151,6 +152,13 @@ function tableFinding({ found, persistence, keyed }: Answer, table: string): Fin
       severity: 'error',
       found: `the table ${table} has no primary key: every call fails`,
       remedy: `ALTER TABLE ${table} ADD PRIMARY KEY (key)`,
+    }
+  if (narrow)
+    return {
+      check,
+      severity: 'error',
+      found: `the column body of ${table} is ${narrow}: a longer result is lost, and its operation runs again`,
+      remedy: `ALTER TABLE ${table} ALTER body TYPE text`,
     }
   if (found !== null) return { check, severity: 'ok', found: `the table ${table} is there` }
   return { check, severity: 'error', found: `there is no table ${table}`, remedy: CREATE_TABLE }
