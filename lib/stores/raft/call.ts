@@ -75,12 +75,13 @@ export class ServerCall extends Call {
     uploads.add(this, body.byteLength)
     return new Promise((resolve) => {
       const giveUp = link.send(kind, body, (answer) => {
-        stopWatching()
         uploads.answered(this)
         if (answer.outcome !== 'unanswered' && answer.time) {
           const { earliest, latest } = answer.time
           clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: this.onAnswer() })
         }
+        // Last, for it excuses a standstill of the process up to here.
+        stopWatching()
         resolve(answer)
       })
       const stopWatching = this.#watch(silenceMs, (isSilent) => {

@@ -258,12 +258,14 @@ export class RowsCall {
     if (this.#heldBack) throw unanswered(rows.name, stillBusy(), false)
     const entry = backlog.sent(asked, sent.monotonic)
     this.#call.onRequest()
-    const answer = await this.#inTime(
+    const { answer, settle } = await this.#inTime(
       started(() => request(rows)),
       entry,
     )
     const { earliest, latest } = answer.now
     clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: this.#call.onAnswer() })
+    // Once more: the process may have stood still since the answer came.
+    settle(this.#call.at.monotonic)
     return answer
   }
 
@@ -273,7 +275,7 @@ export class RowsCall {
   }
 
   /** Who does not wait for an answer any more does not know whether the request will be applied. */
-  #inTime<A>(answer: Promise<A>, entry: Entry): Promise<A> {
+  #inTime<A>(answer: Promise<A>, entry: Entry): Promise<{ readonly answer: A; settle(nowMs: number): void }> {
     const { rows, runtime, backlog } = this.#connection
     let settle: (nowMs: number) => void
     const settled = (how: 'answered' | 'failed') => (): void => {
@@ -291,7 +293,7 @@ export class RowsCall {
         })
       }
       wait(false)
-      answer.then(resolve, reject)
+      answer.then((value) => resolve({ answer: value, settle }), reject)
     })
   }
 }
