@@ -114,19 +114,31 @@ function signalGroup(group: number, signal: NodeJS.Signals | 0): boolean {
   }
 }
 
-/** None where there is no /proc. The fields are those of proc_pid_stat(5). */
+const SHORTAGES: ReadonlySet<unknown> = new Set(['EMFILE', 'ENFILE', 'ENOMEM'])
+
+/** None where there is no /proc. While a shortage hides some, one counts as alive. The fields are those of proc_pid_stat(5). */
 function membersOf(session: number | undefined): { readonly isAlive: boolean; readonly group: number }[] {
   const stats = new Map<string, string>()
+  let isBlind = false
+  const look = <T>(read: () => T): T | undefined => {
+    try {
+      return read()
+    } catch (error) {
+      isBlind ||= SHORTAGES.has((error as NodeJS.ErrnoException).code)
+      return undefined
+    }
+  }
   // A process may start another and end while we read: so we look again, until nobody is new.
   for (let known = -1, looks = 0; known < stats.size && looks < MAX_LOOKS; looks++) {
     known = stats.size
-    const pids = readable(() => readdirSync('/proc'))?.filter((name) => /^\d+$/.test(name) && !stats.has(name)) ?? []
-    for (const pid of pids) stats.set(pid, readable(() => readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? '')
+    const pids = look(() => readdirSync('/proc'))?.filter((name) => /^\d+$/.test(name) && !stats.has(name)) ?? []
+    for (const pid of pids) stats.set(pid, look(() => readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? '')
   }
-  return [...stats.values()].flatMap((stat) => {
+  const seen = [...stats.values()].flatMap((stat) => {
     const { 0: state, 2: group, 3: itsSession, 17: threads } = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
     return Number(itsSession) === session ? [{ isAlive: state !== 'Z' || Number(threads) > 1, group: Number(group) }] : []
   })
+  return isBlind && session !== undefined ? [...seen, { isAlive: true, group: session }] : seen
 }
 
 /**
