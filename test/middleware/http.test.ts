@@ -312,17 +312,6 @@ describe('Lambda', () => {
     expect([await statusOf('{"cents":5}'), await statusOf('{"cents":5}'), await statusOf('{"cents":6}')]).toEqual([201, 201, 422])
   })
 
-  test.each<[string, HttpIdempotencyOptions<object>['fingerprint'], unknown]>([
-    ['leaves it out', () => null, 201],
-    ['takes it', (_event, body) => body, 'KEY_INVALID'],
-    ['takes it from a list of arguments', (...args) => args[1], 'KEY_INVALID'],
-    ['reads it with a default', (_event, body = Buffer.alloc(0)) => Buffer.from(body).toString(), 'KEY_INVALID'],
-  ])('I5 a parsed body with a rounded integer, and a fingerprint that %s', async (_what, fingerprint, expected) => {
-    const pay = httpIdempotency(async (_event: object) => ({ statusCode: 201 }), { ...options(), fingerprint })
-    const answer = await pay({ ...httpEvent(sent), body: { line: 2 ** 60 } }, context).catch(({ code }) => ({ statusCode: code }))
-    expect(answer.statusCode).toBe(expected)
-  })
-
   test('I5 a body that a middleware has decoded is not decoded again, which would drop the point of an amount', async () => {
     const handler = httpIdempotency(async (_event: object) => ({ statusCode: 201 }), options())
     const statusOf = async (body: string) =>

@@ -107,15 +107,8 @@ export function planFor({ plan, fingerprint }: HttpSettings, { key, request, ori
     key: () => (key.is === 'given' ? key.key : undefined),
     // A key such as "null" counts as missing, but that client relies on it.
     onMissingKey: key.is === 'given' ? 'reject' : plan.onMissingKey,
-    fingerprint: () =>
-      fingerprint ? unrejected(fingerprint(original, bodyFor(fingerprint, request))) : defaultFingerprint(request),
+    fingerprint: () => (fingerprint ? unrejected(fingerprint(original, request.body)) : defaultFingerprint(request)),
   }
-}
-
-/** A parsed body may not be comparable. That fails only a fingerprint that declares it, or touches it all the same. */
-function bodyFor(fingerprint: { readonly length: number }, request: Asked['request']): Uint8Array {
-  if (fingerprint.length > 1) return request.body
-  return readable(() => request.body) ?? new Proxy(new Uint8Array(), { get: (_empty, name) => Reflect.get(request.body, name) })
 }
 
 function methodsOf(given: readonly string[] | undefined): ReadonlySet<string> {
