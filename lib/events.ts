@@ -82,6 +82,11 @@ export const isUnstored = ({ event, code }: AlonceEvent): boolean => event === '
 
 const ignore = (): void => undefined
 
+/** Runs it at once, and drops what it throws or rejects with. */
+function quietly(action: () => unknown): void {
+  new Promise((resolve) => resolve(action())).catch(ignore)
+}
+
 /** Node ends the process when standard error fails twice, as on a full disk. It may still have results to send. */
 function outliveLog(): void {
   // Beside others too: that of a pipe, which each worker thread has, throws the error again.
@@ -91,8 +96,7 @@ function outliveLog(): void {
 export function printWarning(fields: object): void {
   outliveLog()
   // An application may have put its logger there. If that fails, a process warning would only go there too.
-  const print = async (): Promise<void> => console.warn(JSON.stringify(fields))
-  print().catch(ignore)
+  quietly(() => console.warn(JSON.stringify(fields)))
 }
 
 /**
@@ -102,10 +106,10 @@ export function printWarning(fields: object): void {
 export function emitWarning(...warning: [message: string, options?: { readonly type?: string; readonly code?: string }]): void {
   outliveLog()
   let unguard = ignore
-  process.nextTick(() => {
+  process.nextTick(quietly, () => {
     unguard = guardListeners()
   })
-  process.emitWarning(...warning)
+  quietly(() => process.emitWarning(...warning))
   process.nextTick(() => unguard())
 }
 

@@ -3,7 +3,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { type AlonceEvent, emit } from '../lib/events.ts'
+import { type AlonceEvent, emit, emitWarning } from '../lib/events.ts'
 
 const event = (name: AlonceEvent['event']): AlonceEvent => ({ event: name, kind: 'lock', store: 'memory', key: 'lock/a' })
 
@@ -83,6 +83,16 @@ describe('events', () => {
       await expect(ended).rejects.toMatchObject({ code: 1, stdout: 'done\n' })
     },
   )
+
+  test('the guard of a warning does not stay, though a replaced process.emitWarning throws', async () => {
+    const before = process.emit
+    vi.spyOn(process, 'emitWarning').mockImplementation(() => {
+      throw new Error('ENOSPC')
+    })
+    emitWarning('alonce: something')
+    await new Promise(setImmediate)
+    expect(process.emit).toBe(before)
+  })
 
   test('a listener that throws does not disturb the code that is protected', () => {
     const warning = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)

@@ -184,19 +184,15 @@ export function isHollow(value: object, mayBeEmpty = false): boolean {
   if (isPlain(value)) return Object.hasOwn(value, Symbol.asyncIterator)
   if (isNativeError(value) || isPromise(value)) return true
   if ([Symbol.asyncIterator, 'pipe', 'bodyUsed'].some((name) => name in value)) return true
-  if (mayBeEmpty && Reflect.ownKeys(value).length === 0) return classHolds(value)
+  if (mayBeEmpty && Reflect.ownKeys(value).length === 0) return inheritsMembers(value)
   return Object.values(value).every((member) => typeof member === 'function')
 }
 
-/** Whether its class shows that an instance without members holds something: by a getter, data, a symbol or a private field. */
-function classHolds(value: object): boolean {
+/** Any method or getter may read what JSON does not see. */
+function inheritsMembers(value: object): boolean {
   if (isPlain(value)) return false
   const prototype: object = Object.getPrototypeOf(value)
-  const tells = (name: string | symbol): boolean => {
-    const member: unknown = Object.getOwnPropertyDescriptor(prototype, name)?.value
-    return typeof name === 'symbol' || typeof member !== 'function' || String(member).includes('.#')
-  }
-  return Reflect.ownKeys(prototype).some(tells) || classHolds(prototype)
+  return Reflect.ownKeys(prototype).some((name) => name !== 'constructor') || inheritsMembers(prototype)
 }
 
 export const nameOf = (value: object): string => value.constructor?.name || 'class instance'

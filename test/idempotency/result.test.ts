@@ -111,11 +111,7 @@ test('an operation without a storable result says what to do', async () => {
 })
 
 describe('an instance without members, within a result', () => {
-  class Account {
-    describe(): string {
-      return 'none'
-    }
-  }
+  class Account {}
   class Money {
     readonly #cents = 1250
     cents(): number {
@@ -130,6 +126,7 @@ describe('an instance without members, within a result', () => {
 
   test.each([
     ['a private field', new Money()],
+    ['a method, which may read a compiled private field,', Object.create({ valueOf: () => 1250 })],
     ['a getter', Object.create(Object.defineProperty({}, 'cents', { get: () => 1250 }))],
     ['a hidden member', Object.defineProperty(new Account(), 'cents', { value: 1250 })],
     ['inherited data', Object.create({ cents: 1250 })],
