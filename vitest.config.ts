@@ -35,6 +35,9 @@ export default defineConfig({
   ssr: { resolve: { conditions: ['@alonce/source'] } },
   test: {
     fsModuleCache: true,
+    // Node strips types with WebAssembly. When one thread has done so and the next one does, V8 13.6 may free a wrapper twice
+    // (`WasmImportWrapperCache::Free`), and the process dies. The built package has no types to strip.
+    execArgv: ['--no-wasm-code-gc'],
     projects: [
       { test: { name: 'alone', include: ['test/**/*.test.ts'], exclude: [...defaultExclude, ...Object.values(SHARING).flat()] } },
       ...Object.entries(SHARING).map(([name, include]) => ({
