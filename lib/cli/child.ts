@@ -32,6 +32,7 @@ export class Child {
   readonly #guard: ChildProcess | undefined
   readonly #ended: Promise<number>
   #stopping: Promise<void> | undefined
+  #hasAskedGuard = false
 
   constructor(options: ChildOptions) {
     this.#options = options
@@ -91,7 +92,8 @@ export class Child {
   }
 
   #isAlive(): boolean {
-    const members = membersOf(this.#process?.pid)
+    const { members, isBlind } = membersOf(this.#process?.pid)
+    if (isBlind) return true
     // In a container without an init, nobody reaps orphans, and their group takes signals for ever.
     return members.length > 0 ? members.some(({ isAlive }) => isAlive) : this.#send(0)
   }
@@ -100,8 +102,16 @@ export class Child {
   #send(signal: NodeJS.Signals | 0): boolean {
     const pid = this.#process?.pid
     if (pid === undefined) return false
-    const groups = new Set([pid, ...membersOf(pid).map(({ group }) => group)])
+    const { members, isBlind } = membersOf(pid)
+    if (isBlind && signal === 'SIGKILL') this.#killThroughGuard()
+    const groups = new Set([pid, ...members.map(({ group }) => group)])
     return [...groups].map((group) => signalGroup(group, signal)).includes(true)
+  }
+
+  /** It has file descriptors of its own. Only once: it is slower than we look, and would fall behind. */
+  #killThroughGuard(): void {
+    if (!this.#hasAskedGuard) this.#guard?.stdin?.write('kill\n')
+    this.#hasAskedGuard = true
   }
 }
 
@@ -116,8 +126,14 @@ function signalGroup(group: number, signal: NodeJS.Signals | 0): boolean {
 
 const SHORTAGES: ReadonlySet<unknown> = new Set(['EMFILE', 'ENFILE', 'ENOMEM'])
 
-/** None where there is no /proc. While a shortage hides some, one counts as alive. The fields are those of proc_pid_stat(5). */
-function membersOf(session: number | undefined): { readonly isAlive: boolean; readonly group: number }[] {
+interface Seen {
+  readonly members: readonly { readonly isAlive: boolean; readonly group: number }[]
+  /** A shortage may hide some. */
+  readonly isBlind: boolean
+}
+
+/** None where there is no /proc. The fields are those of proc_pid_stat(5). */
+function membersOf(session: number | undefined): Seen {
   const stats = new Map<string, string>()
   let isBlind = false
   const look = <T>(read: () => T): T | undefined => {
@@ -134,16 +150,16 @@ function membersOf(session: number | undefined): { readonly isAlive: boolean; re
     const pids = look(() => readdirSync('/proc'))?.filter((name) => /^\d+$/.test(name) && !stats.has(name)) ?? []
     for (const pid of pids) stats.set(pid, look(() => readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? '')
   }
-  const seen = [...stats.values()].flatMap((stat) => {
+  const members = [...stats.values()].flatMap((stat) => {
     const { 0: state, 2: group, 3: itsSession, 17: threads } = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
     return Number(itsSession) === session ? [{ isAlive: state !== 'Z' || Number(threads) > 1, group: Number(group) }] : []
   })
-  return isBlind && session !== undefined ? [...seen, { isAlive: true, group: session }] : seen
+  return { members, isBlind: isBlind && session !== undefined }
 }
 
 /**
  * Reads the session, then waits for the line `done`. If its input ends without it, this process was killed and no longer renews the
- * lock: so the guard stops the session's groups.
+ * lock: so the guard stops the session's groups. It kills them in a trap, because a shell that can't fork exits.
  */
 const GUARD = `send() {
   signal=$1 sent=" $session "
@@ -155,8 +171,9 @@ const GUARD = `send() {
 }
 read session || exit
 grace=$1
-while read line; do [ "$line" = late ] || exit; grace=0; done
-send TERM; sleep "$grace"; send KILL`
+while read line; do case $line in late) grace=0 ;; kill) send KILL ;; *) exit ;; esac; done
+trap 'send KILL' EXIT
+send TERM; sleep "$grace"`
 
 /** Starts a shell that stops the command if this process is killed. A process can't catch its own SIGKILL. */
 function startGuard({ lastGraceMs, env }: ChildOptions): ChildProcess {

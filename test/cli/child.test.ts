@@ -1,9 +1,13 @@
-import { readdirSync } from 'node:fs'
-import { expect, onTestFinished, test, vi } from 'vitest'
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdirSync, readFileSync } from 'node:fs'
+import { text } from 'node:stream/consumers'
+import { assert, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { Child } from '../../lib/cli/child.ts'
 import { type Runtime, systemRuntime } from '../../lib/runtime.ts'
 
 vi.mock('node:fs', { spy: true })
+vi.mock('node:child_process', { spy: true })
 
 test('L1 a step of another user that /proc hides is waited for: the system says of its group only that it is not ours', async () => {
   let refusals = 2
@@ -26,4 +30,53 @@ test('L1 a job does not count as ended while no file descriptor is left to look 
   const runtime: Runtime = { ...systemRuntime, timer: { after: (_ms, action) => systemRuntime.timer.after(0, action) } }
   await new Child({ command: 'true', args: [], env: process.env, graceMs: 0, lastGraceMs: 0, runtime }).ended()
   expect(failures).toBeLessThan(0)
+})
+
+// Needs /proc, timeout(1) and prlimit(1).
+describe.skipIf(process.platform !== 'linux')('on a machine that has run short', () => {
+  const NOBODY = 65_534
+  const STEP = 'trap "" TERM; echo up; sleep 30; echo survived'
+
+  /** Real processes, and not root's: root may exceed any limit. The guard can't fork. */
+  async function start(script: string) {
+    const real = await vi.importActual<typeof import('node:child_process')>('node:child_process')
+    const started: ChildProcessWithoutNullStreams[] = []
+    vi.mocked(spawn).mockImplementation((command, args) => {
+      const limits = args.includes('guard') ? ['--nproc=1'] : []
+      const one = real.spawn('prlimit', [...limits, command, ...args], {
+        detached: true,
+        cwd: '/',
+        uid: process.getuid?.() || NOBODY,
+      })
+      started.push(one)
+      return one
+    })
+    onTestFinished(() => void vi.resetAllMocks())
+    const child = new Child({ command: 'sh', args: ['-c', script], env: {}, graceMs: 0, lastGraceMs: 0, runtime: systemRuntime })
+    const [guard, job] = started
+    assert(guard && job)
+    await once(job.stdout, 'data')
+    return { child, guard, laterOutput: text(job.stdout) }
+  }
+
+  test.each([
+    ['list the processes', readdirSync],
+    ['read what they are', readFileSync],
+  ])('L21 a step in a group of its own is killed though no descriptor is left to %s', async (_what, read) => {
+    const { child, laterOutput } = await start(`timeout 60 sh -c '${STEP}'; true`)
+    vi.mocked(read).mockImplementation(() => {
+      throw Object.assign(new Error('open'), { code: 'EMFILE' })
+    })
+    child.stop('SIGTERM')
+    const output = await laterOutput
+    vi.mocked(read).mockReset()
+    await child.ended()
+    expect(output).toBe('')
+  })
+
+  test('L12 a guard that can’t start sleep(1) still kills the command', async () => {
+    const { guard, laterOutput } = await start(STEP)
+    guard.stdin.end()
+    expect(await laterOutput).toBe('')
+  })
 })
