@@ -900,3 +900,16 @@ describe('Next.js', () => {
     expect(handle).toHaveBeenCalledOnce()
   })
 })
+
+test('a handler that is a method keeps its object', async () => {
+  function answer(this: { readonly name: string }) {
+    return { statusCode: 201, body: this.name }
+  }
+  function respond(this: { readonly name: string }) {
+    return new Response(this.name)
+  }
+  const shop = { name: 'shop', handle: httpIdempotency(answer, options()), fetch: fetchIdempotency(respond, options()) }
+  const response = await shop.fetch(new Request('http://shop/pay', { method: 'POST', headers: { 'idempotency-key': 'k' } }))
+  expect(await response.text()).toBe('shop')
+  expect(await shop.handle(httpEvent(sent), context)).toMatchObject({ body: 'shop' })
+})

@@ -8,7 +8,7 @@ import { asked, type HttpRequest, parsedQuery } from './request.ts'
 
 /**
  * `httpIdempotency` for handlers of the fetch standard (`Request` → `Response`): Hono, Node's own servers through an adapter,
- * and whatever else speaks it. Further arguments of the handler go through.
+ * and whatever else speaks it. Further arguments of the handler, and `this`, go through.
  *
  * Bodies are read whole, to compare and to store them: put a limit on requests in front of it. A response that streams events
  * (`text/event-stream`) is refused.
@@ -26,8 +26,8 @@ export function fetchIdempotency<A extends unknown[]>(
   checkOnce(handler, 'handler')
   const settings = httpSettings(options)
   const answers = fetchAnswers(settings)
-  return async (request, ...rest) => {
-    const run = async (): Promise<Response> => handler(request, ...rest)
+  return async function (this: unknown, request, ...rest) {
+    const run = async (): Promise<Response> => handler.call(this, request, ...rest)
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)

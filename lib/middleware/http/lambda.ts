@@ -43,11 +43,11 @@ export function httpIdempotency<E, C extends LambdaContext, R>(
 ): (event: E, context: C) => Promise<Answer<R> | HttpAnswer> {
   const handle = withoutCallback(handler)
   const settings = httpSettings(options)
-  return async (event, context): Promise<Answer<R> | HttpAnswer> => {
+  return async function (this: unknown, event, context): Promise<Answer<R> | HttpAnswer> {
     checkCall(event, context)
     refuseServerResponse([context], 'setContentType') // within `streamifyResponse`
     const request = requestOf(event)
-    const run = async (): Promise<unknown> => handle(event, context)
+    const run = async (): Promise<unknown> => handle.call(this, event, context)
     const whole = settings.methods.has(request.method)
       ? exchange(settings, {
           asked: asked(request, event, settings.header),
