@@ -205,7 +205,8 @@ function operationOf(operation: unknown): string {
   if (typeof operation !== 'string' || operation === '' || operation.length > MAX_OPERATION_CHARS) {
     throw configInvalid('operation', `is required: a name of 1 to ${MAX_OPERATION_CHARS} characters that never changes.`)
   }
-  if (!operation.isWellFormed()) throw configInvalid('operation', 'must be valid Unicode text.')
+  if (!operation.isWellFormed() || operation.includes('[object '))
+    throw configInvalid('operation', 'must be valid Unicode text, without "[object ".')
   return operation
 }
 

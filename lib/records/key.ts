@@ -34,8 +34,14 @@ export function canonicalKey(key: KeyPart): string {
   }
   if (text.includes(PROMISE))
     throw new AlonceError('KEY_INVALID', `A key or scope has ${PROMISE} in its text: await what it is made of.`)
+  if (text.includes('[object ') && hasLostObject(key))
+    throw new AlonceError('KEY_INVALID', 'A part of a key is [object …]: take the object’s id.')
   return text
 }
+
+/** Not within an object: that may be a payload, with a client's own texts. */
+const hasLostObject = (part: KeyPart): boolean =>
+  isList(part) ? part.some(hasLostObject) : typeof part === 'string' && /^\[object [\w ]+\]$/.test(part)
 
 /**
  * The readable name of a lock: its parts percent-encoded and joined by `/`; what is not a string starts with `=`.

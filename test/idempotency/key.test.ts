@@ -1,6 +1,7 @@
 import { runInNewContext } from 'node:vm'
 import { describe, expect, test, vi } from 'vitest'
 import { downstreamKeyOf, fingerprintOf, onceKey } from '../../lib/idempotency/key.ts'
+import { lockKey } from '../../lib/records/key.ts'
 
 test('a Buffer in a fingerprint is not made a list of its bytes, which takes gigabytes for a large upload', () => {
   const body = Object.assign(Buffer.from('12.50'), { toJSON: () => expect.unreachable() })
@@ -61,6 +62,14 @@ describe('the record’s key', () => {
       expect(() => onceKey('charge', parts)).toThrow(expect.objectContaining(refusal))
     },
   )
+
+  test('I20 what String() makes of an object is refused in a nested array and in a lock’s key, but not in a payload', () => {
+    const refusal = expect.objectContaining({ code: 'KEY_INVALID' })
+    expect(() => onceKey('charge', { key: ['shop', [{ id: 1 }].map(String)] })).toThrow(refusal)
+    for (const key of [String({}), ['account', String(new Map())]]) expect(() => lockKey(key)).toThrow(refusal)
+    expect(() => onceKey('charge', { key: { id: 1, tags: [String({})] } })).not.toThrow()
+    expect(() => onceKey('charge', { key: JSON.stringify({ id: 1, memo: String({}) }) })).not.toThrow()
+  })
 
   test('I20 bytes that were read as text are refused: other bytes give the same text', () => {
     const [one, other] = [Buffer.from([0, 128]), Buffer.from([0, 129])]
