@@ -136,7 +136,7 @@ const UNSTORABLE_BECAUSE: { readonly [code: string]: string } = {
 function recallUnstorable(result: StoredResult, key: string): AlonceError {
   const because = Object.hasOwn(UNSTORABLE_BECAUSE, result.codec) ? UNSTORABLE_BECAUSE[result.codec] : undefined
   if (because === undefined) throw unreadable(`its outcome has the unknown reason "${result.codec}"`, key)
-  const message = `The operation has run, but ${because}, so there is nothing to replay. Return plain JSON, or a reference to it.`
+  const message = `The operation has run, but ${because}, so there is nothing to replay. Return a small, plain value, such as a reference.`
   return new AlonceError(result.codec as ErrorCode, message, { key })
 }
 
@@ -164,6 +164,7 @@ export interface Codec {
 /**
  * What Lambda itself would return: `JSON.stringify`, with `toJSON`. Members that are functions or symbols are left out, as there. What
  * would come back as nothing or as an empty object is refused: a function, a `Map`, a `Set`, an error, a response, a stream.
+ * Kept all the same: an error with `toJSON`, and within a result an instance that has neither members nor methods.
  */
 export const jsonCodec: Codec = {
   id: 'json',
