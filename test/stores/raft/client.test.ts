@@ -161,3 +161,28 @@ test('short calls replace a silent connection together, and each new one gets a 
   for (let call = 0; call < 35; call++) await world.run(read(100))
   expect(resets).toEqual([1000, 2000, 3000])
 })
+
+test.each([1, 2, 3, 4, 5])('I48 a standstill at reading %i of the process’s clock is no outage', async (reading) => {
+  const world = new World()
+  const runtime = world.client()
+  const link: Link = {
+    name: 'server',
+    heard: 0,
+    send: (kind, _body, done) => {
+      const body = kind === 'execute' ? encodeReply({ outcome: 'released' }) : NO_BODY
+      runtime.timer.after(10, () => done({ outcome: 'done', time: exactly(world.now), body }))
+      return () => true
+    },
+    reset: () => undefined,
+  }
+  const store = new RaftClient({ ...callSettings({ runtime }), link })
+  const { monotonic } = runtime.clock
+  let readings = 0
+  runtime.clock.monotonic = () => {
+    if (++readings === reading) world.now += 5000
+    return monotonic()
+  }
+  const released = store.execute({ type: 'lock.release', key: 'lock/k' as RecordKey, owner: 'A' })
+  expect(await world.run(released)).toMatchObject({ outcome: 'released' })
+  expect(readings).toBeGreaterThanOrEqual(reading)
+})
