@@ -8,6 +8,9 @@ const MAX_LINE_MS = 10_000
 /** A timer that comes later than this was held up by the process itself. The answer may be there already. */
 export const HELD_UP_MS = 100
 
+/** An open connection that times out fails with the code of the last ICMP message, as if it had never been made. */
+export const wasConnected = (error: unknown): boolean => ['read', 'write'].includes(Object(error).syscall)
+
 /** One call of the store: its time, and whether something of it may have been applied already. */
 export class Call {
   readonly runtime: Runtime

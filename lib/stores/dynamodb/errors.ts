@@ -1,5 +1,6 @@
 import type { AttributeValue, CancellationReason } from '@aws-sdk/client-dynamodb'
 import { AlonceError, configInvalid } from '../../errors.ts'
+import { wasConnected } from '../call.ts'
 
 /** What a failed request means. */
 export type Verdict =
@@ -71,7 +72,7 @@ export function judge(error: unknown, tableName: string): Verdict {
   // Our own earlier sending, as its token says.
   if (thrown.name === 'TransactionInProgressException') return { kind: 'again', sent: true }
   if (BUSY.has(thrown.name)) return { kind: 'again', sent: false }
-  if (NEVER_SENT.has(thrown.code ?? '')) return { kind: 'again', sent: false }
+  if (NEVER_SENT.has(thrown.code ?? '')) return { kind: 'again', sent: wasConnected(error) }
   if (STALE.has(thrown.name)) return { kind: 'stale', error: denied(thrown, tableName, error) }
   const fatal = explain(thrown, tableName, error)
   return fatal ? { kind: 'fatal', error: fatal } : { kind: 'again', sent: true }

@@ -1,5 +1,6 @@
 import { isProxy } from 'node:util/types'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
+import { wasConnected } from '../call.ts'
 import { refusedRow, transactionOpen, unanswered } from '../rows/rows.ts'
 
 /**
@@ -285,6 +286,6 @@ export function failure(thrown: unknown, key?: string): AlonceError {
   if (lasting) return new AlonceError(lasting[1], `PostgreSQL refused the request: ${message}. ${lasting[2]}`, { cause })
   // `pg` has the severity in the server's language only. What fails in the log's own code is a panic.
   const isPanic = severity === 'PANIC' || file === 'xlog.c'
-  const error = unanswered('PostgreSQL', cause, isPanic || !(UNDONE.test(code) || UNSENT.test(code)))
+  const error = unanswered('PostgreSQL', cause, isPanic || wasConnected(original) || !(UNDONE.test(code) || UNSENT.test(code)))
   return key !== undefined && OF_THE_ROW.test(code) ? refusedRow(key, error) : error
 }

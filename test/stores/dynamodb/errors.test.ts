@@ -554,3 +554,10 @@ test('I40 a disabled key of KMS is a refusal that may pass, not a table that doe
   const { error } = Object(judge(Object.assign(new Error(), thrown), 'shop'))
   expect(ofTransaction(error)).toMatchObject({ code: 'STORE_DENIED' })
 })
+
+test.each(['EHOSTUNREACH', 'ENETUNREACH', 'ECONNREFUSED'])('V6 %s on an open connection leaves the request in doubt', (code) => {
+  const verdicts = ['connect', 'read', 'write'].map((syscall) =>
+    judge(Object.assign(new Error(code), { code, syscall }), 'table'),
+  )
+  expect(verdicts).toMatchObject([{ sent: false }, { sent: true }, { sent: true }])
+})

@@ -183,6 +183,14 @@ test('I11 a code of Prisma is no word of the server: the write may have been app
   await expect(Promise.all(insert(postgresRows({ client: { query } }), 'a'))).rejects.toMatchObject({ maybeApplied: true })
 })
 
+test.each([
+  ['connect', false],
+  ['read', true],
+])('V6 a connection is refused at %s: the write may have been applied: %s', async (syscall, maybeApplied) => {
+  const query = () => Promise.reject(Object.assign(new Error('refused'), { code: 'ECONNREFUSED', syscall }))
+  await expect(Promise.all(insert(postgresRows({ client: { query } }), 'a'))).rejects.toMatchObject({ maybeApplied })
+})
+
 test('a client may be a function that has a query, as that of @vercel/postgres is', async () => {
   const client = Object.assign(() => undefined, { query: () => Promise.reject(new Error('reached')) })
   await expect(postgresRows({ client }).load('a')).rejects.toMatchObject({ cause: { message: 'reached' } })
