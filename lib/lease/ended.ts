@@ -54,6 +54,15 @@ export class LeaseEndedError extends AlonceError {
   }
 }
 
+/** Whoever waits still gets the error. Nobody waits for a heartbeat, and its last one must not end the process after the work. */
+export function quietAtRelease(renew: () => Promise<void>): Promise<void> {
+  const renewed: Promise<void> = renew().catch((error) => {
+    if (error?.reason === 'released') renewed.catch(() => undefined)
+    throw error
+  })
+  return renewed
+}
+
 /** The second is what Axios throws. */
 const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
-import { isOver, keepOpen, type LeaseSignal, type Run, resultOf, trimmed } from '../lease/ended.ts'
+import { isOver, keepOpen, type LeaseSignal, quietAtRelease, type Run, resultOf, trimmed } from '../lease/ended.ts'
 import type { LambdaContext } from '../lease/invocation.ts'
 import { type Grant, Lease } from '../lease/lease.ts'
 import { startTiming } from '../lease/timing.ts'
@@ -158,11 +158,12 @@ export class LeasedLock implements HeldLock {
   readonly remainingMs = (): number => Math.floor(this.#lease.usableMs())
   readonly assertHeld = (): void => this.#lease.assertHeld()
 
-  readonly renew = async (): Promise<void> => {
-    this.assertHeld()
-    await this.#lease.renew()
-    this.assertHeld()
-  }
+  readonly renew = (): Promise<void> =>
+    quietAtRelease(async () => {
+      this.assertHeld()
+      await this.#lease.renew()
+      this.assertHeld()
+    })
 
   readonly release = async (): Promise<void> => {
     const { store, limit, sharesLimit } = this.#request

@@ -1,5 +1,5 @@
 import { type AlonceError, configInvalid } from '../errors.ts'
-import { anyOf, type LeaseSignal } from '../lease/ended.ts'
+import { anyOf, type LeaseSignal, quietAtRelease } from '../lease/ended.ts'
 import type { Fence } from '../records/record.ts'
 import type { Fenced, FencedOptions, FencedWrite } from './fenced.ts'
 import type { HeldLock } from './lock.ts'
@@ -93,9 +93,10 @@ class LockSet implements HeldLock {
     for (const lock of this.locks) lock.assertHeld()
   }
 
-  readonly renew = async (): Promise<void> => {
-    await Promise.all(this.locks.map((lock) => lock.renew()))
-  }
+  readonly renew = (): Promise<void> =>
+    quietAtRelease(async () => {
+      await Promise.all(this.locks.map((lock) => lock.renew()))
+    })
 
   readonly release = async (): Promise<void> => {
     await Promise.all(this.locks.toReversed().map((lock) => lock.release()))

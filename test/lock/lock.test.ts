@@ -1,5 +1,5 @@
 import { inspect } from 'node:util'
-import { describe, expect, test, vi } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { type AlonceEvent, acquireLock, isAlonceError, LeaseEndedError, tryAcquireLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { LockRecord } from '../../lib/records/record.ts'
@@ -128,6 +128,22 @@ describe('renewal', () => {
     await lock.release()
     await expect(lock.renew()).rejects.toMatchObject({ code: 'LEASE_ENDED', reason: 'released' })
   })
+
+  test.each([{ key: 'k' }, { keys: ['a', 'b'] }])(
+    'L8 a heartbeat that the release overtakes ends no process: %j',
+    async (named) => {
+      const { world, store } = setUp()
+      const unhandled = vi.fn()
+      process.on('unhandledRejection', unhandled)
+      onTestFinished(() => void process.off('unhandledRejection', unhandled))
+      const lock = await acquireLock({ store, ...named } as Parameters<typeof acquireLock>[0])
+      const beat = lock.renew()
+      await world.run(lock.release())
+      await new Promise(setImmediate)
+      expect(unhandled).not.toHaveBeenCalled()
+      await expect(beat).rejects.toMatchObject({ reason: 'released' })
+    },
+  )
 
   test('by hand that fails leaves the lease as it was', async () => {
     const { world, store, wire } = setUp()
