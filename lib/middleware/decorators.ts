@@ -75,17 +75,23 @@ type Method = (this: unknown, ...args: Any[]) => Promise<Any>
 
 /** The standards differ in their arguments: a method and its context, or a target, a name and a property descriptor. */
 function decorator(name: string, wrap: (method: Method) => Method): AsyncMethodDecorator<Any[]> {
+  const protect = (method: Method): Method => {
+    // Feathers wraps the method's `original` anew. Without that property it would run the hooks twice.
+    if (Symbol.for('@feathersjs/hooks') in method)
+      throw configInvalid(name, 'goes below @hooks: above it, Feathers would skip it.')
+    return withMetadata(method, wrap)
+  }
   const decorate = (first: unknown, second: unknown, descriptor?: PropertyDescriptor): unknown => {
     if (isContext(second)) {
       if (second.kind !== 'method') throw misplaced(name, second.kind)
-      return withMetadata(first as Method, wrap)
+      return protect(first as Method)
     }
     if (typeof descriptor?.value !== 'function') throw misplaced(name, descriptor?.get ? 'accessor' : 'field or class')
     const own = Object.getOwnPropertyDescriptor(Object(first), second as PropertyKey)
     // A descriptor that was made by hand, of another function, may be for one call only.
     const isOfMethod = own && (descriptor.configurable || descriptor.value === own.value)
     // In place: `applyDecorators` of NestJS 11 drops what a decorator returns.
-    descriptor.value = withMetadata(descriptor.value, wrap)
+    descriptor.value = protect(descriptor.value)
     // The compiler puts it there only after the last decorator, and one above this may register `target[name]`.
     if (isOfMethod) Reflect.defineProperty(first as object, second as PropertyKey, { value: descriptor.value })
     return descriptor

@@ -146,3 +146,13 @@ test('a decorator works for a caller that drops what it returns, as applyDecorat
   Idempotent({ store: memoryStore(), operation: 'charge', key: () => 'p1' })({}, 'charge', descriptor)
   expect([await descriptor.value(), await descriptor.value()]).toEqual([1, 1])
 })
+
+test.each([
+  ['Idempotent', Idempotent({ store: memoryStore(), operation: 'pay', key: () => 1 })],
+  ['Locked', Locked({ store: memoryStore(), key: 'k' })],
+])('@%s refuses a method with hooks of Feathers, which would call the bare one', (option, decorate) => {
+  const original = async () => 1
+  const value = Object.assign(async () => original(), { original, [Symbol.for('@feathersjs/hooks')]: {} })
+  const refusal = { code: 'CONFIG_INVALID', option, message: expect.stringContaining('@hooks') }
+  expect(() => decorate({}, 'create', { value })).toThrow(expect.objectContaining(refusal))
+})
