@@ -70,6 +70,8 @@ const broken: readonly { readonly bug: string; readonly breaks: (inner: Store) =
   },
   ...Object.entries({
     'ignores the case of keys': (key: string) => key.toLowerCase(),
+    'ignores the accents of keys': (key: string) => key.normalize('NFD').replace(/\p{M}/gu, ''),
+    'keeps keys in Latin-1': (key: string) => key.replace(/[^ -ÿ]/g, '?'),
     'cuts keys off': (key: string) => key.slice(0, 255),
   }).map(([bug, changed]) => ({
     bug,

@@ -30,11 +30,11 @@ export const lockCases: readonly Case[] = [
     },
   },
   {
-    title: 'names that differ only in their case, or after a thousand bytes, are different locks',
+    title: 'names that differ only in case, in a sign beyond ASCII, or after a thousand bytes, are different locks',
     run: async (t) => {
-      for (const last of ['a', 'A']) {
+      for (const [index, last] of [...'aAä中文😀😁'].entries()) {
         const key = `${t.lock.padEnd(1000, 'x')}${last}` as RecordKey
-        assert.equal((await t.send(t.acquire(`holder-${last}`, { key }))).outcome, 'acquired')
+        assert.equal((await t.send(t.acquire(`holder-${index}`, { key }))).outcome, 'acquired')
       }
     },
   },
