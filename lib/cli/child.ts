@@ -159,11 +159,15 @@ function membersOf(session: number | undefined): Seen {
 
 /**
  * Reads the session, then waits for the line `done`. If its input ends without it, this process was killed and no longer renews the
- * lock: so the guard stops the session's groups. It kills them in a trap, because a shell that can't fork exits.
+ * lock: so the guard stops the session's groups. It kills them in a trap, because a shell that can't fork exits, and sweeps
+ * until no group is new.
  */
 const GUARD = `send() {
   signal=$1 sent=" $session "
   kill -s "$signal" -- -"$session"
+  while before=$sent; sweep; [ "$signal" = KILL ] && [ "$sent" != "$before" ]; do :; done
+}
+sweep() {
   for file in /proc/[0-9]*/stat; do
     read -r stat < "$file" && set -- \${stat##*) } && [ "$4" = "$session" ] &&
       case $sent in *" $3 "*) ;; *) sent="$sent $3 "; kill -s "$signal" -- -"$3" ;; esac

@@ -74,6 +74,14 @@ describe.skipIf(process.platform !== 'linux')('on a machine that has run short',
     expect(output).toBe('')
   })
 
+  test('L12 the guard also kills the groups that begin while it looks for them', async () => {
+    const step = 'timeout 60 sh -c "sleep 30; echo survived"'
+    const dispatcher = `trap : TERM; echo up; for i in $(seq 300); do ${step} & sleep 0.001; done`
+    const { guard, laterOutput } = await start(`timeout 60 sh -c '${dispatcher}'; true`)
+    guard.stdin.end()
+    expect(await laterOutput).toBe('')
+  })
+
   test('L12 a guard that can’t start sleep(1) still kills the command', async () => {
     const { guard, laterOutput } = await start(STEP)
     guard.stdin.end()
