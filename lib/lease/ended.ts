@@ -54,10 +54,14 @@ export class LeaseEndedError extends AlonceError {
   }
 }
 
-/** Whoever waits still gets the error. Nobody waits for a heartbeat, and its last one must not end the process after the work. */
-export function quietAtRelease(renew: () => Promise<void>): Promise<void> {
+/**
+ * Nobody waits for a heartbeat, and one that the release overtakes must not end the process after the work. Whoever waits still gets the
+ * error. One that begins later stays loud: its work goes on without the lock.
+ */
+export function quietAtRelease(lock: { remainingMs(): number }, renew: () => Promise<void>): Promise<void> {
+  const wasHeld = lock.remainingMs() > 0
   const renewed: Promise<void> = renew().catch((error) => {
-    if (error?.reason === 'released') renewed.catch(() => undefined)
+    if (wasHeld && error?.reason === 'released') renewed.catch(() => undefined)
     throw error
   })
   return renewed

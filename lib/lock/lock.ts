@@ -159,7 +159,7 @@ export class LeasedLock implements HeldLock {
   readonly assertHeld = (): void => this.#lease.assertHeld()
 
   readonly renew = (): Promise<void> =>
-    quietAtRelease(async () => {
+    quietAtRelease(this, async () => {
       this.assertHeld()
       await this.#lease.renew()
       this.assertHeld()

@@ -94,7 +94,7 @@ class LockSet implements HeldLock {
   }
 
   readonly renew = (): Promise<void> =>
-    quietAtRelease(async () => {
+    quietAtRelease(this, async () => {
       await Promise.all(this.locks.map((lock) => lock.renew()))
     })
 

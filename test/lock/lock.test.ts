@@ -142,6 +142,10 @@ describe('renewal', () => {
       await new Promise(setImmediate)
       expect(unhandled).not.toHaveBeenCalled()
       await expect(beat).rejects.toMatchObject({ reason: 'released' })
+      // One that begins after the release belongs to work that goes on without the lock.
+      void lock.renew()
+      await new Promise(setImmediate)
+      expect(unhandled).toHaveBeenCalledOnce()
     },
   )
 
