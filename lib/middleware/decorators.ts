@@ -77,7 +77,7 @@ type Method = (this: unknown, ...args: Any[]) => Promise<Any>
 function decorator(name: string, wrap: (method: Method) => Method): AsyncMethodDecorator<Any[]> {
   const protect = (method: Method): Method => {
     // Feathers wraps the method's `original` anew. Without that property it would run the hooks twice.
-    if (Symbol.for('@feathersjs/hooks') in method)
+    if (Object.getOwnPropertySymbols(method).some(({ description }) => description === '@feathersjs/hooks'))
       throw configInvalid(name, 'goes below @hooks: above it, Feathers would skip it.')
     return withMetadata(method, wrap)
   }

@@ -152,7 +152,7 @@ test.each([
   ['Locked', Locked({ store: memoryStore(), key: 'k' })],
 ])('@%s refuses a method with hooks of Feathers, which would call the bare one', (option, decorate) => {
   const original = async () => 1
-  const value = Object.assign(async () => original(), { original, [Symbol.for('@feathersjs/hooks')]: {} })
+  const value = Object.assign(async () => original(), { original, [Symbol('@feathersjs/hooks')]: {} })
   const refusal = { code: 'CONFIG_INVALID', option, message: expect.stringContaining('@hooks') }
   expect(() => decorate({}, 'create', { value })).toThrow(expect.objectContaining(refusal))
 })
