@@ -249,12 +249,13 @@ export class Checkpoints {
   /** Resolves to the text that the record has now. `isSentOn`: this is not its last chance, so it may wait for a turn. */
   async #send(name: string, text: string, timing: Timing & { readonly isSentOn?: boolean }): Promise<string> {
     const { lease } = this.#claim
-    const reply = await new Delivery(this.#claim, timing, (options) => this.#execute(name, text, options))
-      .whileAwaited(timing.isSentOn)
-      .catch((error) => {
-        this.#unsent.set(name, text)
-        throw error
-      })
+    const delivery = new Delivery(this.#claim, timing, (options) => this.#execute(name, text, options))
+    const reply = await delivery.whileAwaited(timing.isSentOn).catch((error) => {
+      this.#unsent.set(name, text)
+      // The attempt has failed, so no result will make up for it.
+      if (this.#state === 'closed') void delivery.afterLease('step', text.length)
+      throw error
+    })
     this.#unsent.delete(name)
     // A refusal that comes after the attempt's end is no news.
     if (reply.outcome === 'lost' || reply.outcome === 'uncertain')

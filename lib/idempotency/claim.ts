@@ -12,7 +12,7 @@ import { backOffMs, type Runtime, sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { OwnedOperation } from './operation.ts'
 import type { ErrorPolicy, Plan } from './options.ts'
-import { inOvertime } from './overtime.ts'
+import { inOvertime, type Overdue } from './overtime.ts'
 import { isCongested, windowOf } from './window.ts'
 
 /** One call, with everything that identifies it fixed: a handler that changes its event changes nothing of this. */
@@ -178,10 +178,10 @@ export class Delivery<R> {
   }
 
   /** An owner may complete while nobody has taken over (V7), and in an outage nobody can. `undefined`: it is given up. */
-  afterLease(bytes: number): Promise<R | undefined> {
+  afterLease(kind: Overdue<R>['kind'], bytes: number): Promise<R | undefined> {
     const { lease, call } = this.#claim
     const isOver = (): boolean => !this.#mayPass() || lease.recordLeftMs(this.#now()) < -OVERTIME_MS
-    return inOvertime(call.plan.store, { bytes, isOver, send: () => this.#sendOnce(this.#now()) })
+    return inOvertime(call.plan.store, { kind, bytes, isOver, send: () => this.#sendOnce(this.#now()) })
   }
 
   async #repeat(leftMs: (now: ClockReading) => number, send: () => Promise<R>): Promise<R> {

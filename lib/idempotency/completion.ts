@@ -66,7 +66,7 @@ export class Completion {
       this.#isLate = true
       const report = (reply: Reply | undefined): unknown => reply && this.report(reply.outcome)
       const withinLease = delivery.whileOurs().then(report)
-      void withinLease.catch(() => delivery.afterLease(bytes).then(report))
+      void withinLease.catch(() => delivery.afterLease('result', bytes).then(report))
       // An invocation that waited for it would time out, and that causes the very duplicate.
       if (!isOnLambda) noteLateResult(plan.store, withinLease)
       return 'failed'

@@ -136,7 +136,7 @@ const UNSTORABLE_BECAUSE: { readonly [code: string]: string } = {
 function recallUnstorable(result: StoredResult, key: string): AlonceError {
   const because = Object.hasOwn(UNSTORABLE_BECAUSE, result.codec) ? UNSTORABLE_BECAUSE[result.codec] : undefined
   if (because === undefined) throw unreadable(`its outcome has the unknown reason "${result.codec}"`, key)
-  const message = `The operation has run, but ${because}, so there is nothing to replay. Return a small, plain value, such as a reference.`
+  const message = `The operation has run, but ${because}, so there is nothing to replay. Return a reference, as plain JSON.`
   return new AlonceError(result.codec as ErrorCode, message, { key })
 }
 

@@ -32,10 +32,8 @@ export function canonicalKey(key: KeyPart): string {
       `A key may have at most ${MAX_CANONICAL_CHARS} characters, this one has ${text.length}. Use an id, not the payload.`,
     )
   }
-  if (text.includes(PROMISE))
-    throw new AlonceError('KEY_INVALID', `A key or scope has ${PROMISE} in its text: await what it is made of.`)
-  if (text.includes('[object ') && hasLostObject(key))
-    throw new AlonceError('KEY_INVALID', 'A part of a key is [object …]: take the object’s id.')
+  if (text.includes(PROMISE) || hasLostObject(key))
+    throw new AlonceError('KEY_INVALID', 'A key or scope has [object …] in its text: await it, or take its id.')
   return text
 }
 

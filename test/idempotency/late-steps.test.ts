@@ -1,0 +1,65 @@
+import { expect, test, vi } from 'vitest'
+import { withIdempotency } from '../../lib/index.ts'
+import { sleep } from '../../lib/runtime.ts'
+import { memoryStore } from '../../lib/stores/memory.ts'
+import { faultyStore } from '../../lib/testing/faulty-store.ts'
+import { World } from '../support/world.ts'
+
+const MINUTE = 60_000
+
+/** The store goes away as the first charge begins, and is still away when that attempt has failed. */
+async function failInOutage({ chargeMs, timeoutMs }: { chargeMs: number; timeoutMs?: number }) {
+  const world = new World()
+  const runtime = world.client()
+  const memory = memoryStore({ runtime })
+  const store = faultyStore(memory, { runtime })
+  const options = { operation: 'pay', key: 1, timeoutMs, onEvent: () => undefined }
+  const first = withIdempotency({ ...options, store }, async ({ checkpoint }) => {
+    store.wire.cut('drop-request')
+    await checkpoint('charge', () => sleep(runtime.timer, chargeMs).then(() => 'first'))
+    throw new Error('the mail is down')
+  })
+  await expect(world.run(first)).rejects.toThrow()
+  await world.advance(2 * MINUTE)
+  const retry = (then: () => unknown = () => undefined) =>
+    world.run(
+      withIdempotency({ ...options, store: memory }, async ({ checkpoint }) => {
+        await then()
+        return checkpoint('charge', () => 'second')
+      }),
+    )
+  return { world, runtime, wire: store.wire, memory, retry }
+}
+
+test.each([
+  ['in time', { chargeMs: 100 }],
+  ['after its lease', { chargeMs: 62_000 }],
+  ['after timeoutMs', { chargeMs: 2300, timeoutMs: 2000 }],
+])('I11 a step that ends %s, in an outage, is stored afterwards as a result would be', async (_when, times) => {
+  const { world, wire, retry } = await failInOutage(times)
+  wire.heal()
+  await world.advance(10_000)
+  expect(await retry()).toBe('first')
+})
+
+test('I11 such a step changes nothing once another attempt has taken over', async () => {
+  const { runtime, wire, memory, retry } = await failInOutage({ chargeMs: 100 })
+  const execute = vi.spyOn(memory, 'execute')
+  const meanwhile = () => {
+    wire.heal()
+    return sleep(runtime.timer, MINUTE)
+  }
+  expect(await retry(meanwhile)).toBe('second')
+  expect(execute.mock.calls.filter(([{ type }]) => type === 'once.checkpoint')).toHaveLength(2)
+})
+
+test.each([
+  [12, 'first'],
+  [15, 'second'],
+])('I11 such a step is given up 15 minutes after its lease: %i more minutes of outage leave the %s', async (minutes, value) => {
+  const { world, wire, retry } = await failInOutage({ chargeMs: 100 })
+  await world.advance(minutes * MINUTE)
+  wire.heal()
+  await world.advance(10_000)
+  expect(await retry()).toBe(value)
+})
