@@ -226,6 +226,14 @@ export class Checkpoints {
     return plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options)
   }
 
+  /** In whichever step's turn: a retry must not find a step without the one that it rests on. */
+  async #executeOldest(own: readonly [string, string], options: SendOptions): Promise<Replies['once.checkpoint']> {
+    const [[name, text] = own] = this.#unsent
+    const reply = await this.#execute(name, text, options)
+    this.#unsent.delete(name)
+    return reply
+  }
+
   /** For a wait. The steps that follow need time too: an attempt that runs out of it is repeated, with all that is not stored. */
   #sparedMs(): number {
     return this.#claim.lease.usableMs() / 4
@@ -249,11 +257,15 @@ export class Checkpoints {
   /** Resolves to the text that the record has now. `isSentOn`: this is not its last chance, so it may wait for a turn. */
   async #send(name: string, text: string, timing: Timing & { readonly isSentOn?: boolean }): Promise<string> {
     const { lease } = this.#claim
-    const delivery = new Delivery(this.#claim, timing, (options) => this.#execute(name, text, options))
+    let isLate = false
+    const delivery = new Delivery(this.#claim, timing, (options) =>
+      isLate ? this.#executeOldest([name, text], options) : this.#execute(name, text, options),
+    )
     const reply = await delivery.whileAwaited(timing.isSentOn).catch((error) => {
       this.#unsent.set(name, text)
       // The attempt has failed, so no result will make up for it.
-      if (this.#state === 'closed') void delivery.afterLease('step', text.length)
+      isLate = this.#state === 'closed'
+      if (isLate) void delivery.afterLease('step', text.length)
       throw error
     })
     this.#unsent.delete(name)

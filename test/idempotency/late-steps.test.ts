@@ -63,3 +63,28 @@ test.each([
   await world.advance(10_000)
   expect(await retry()).toBe(value)
 })
+
+test.each([0, 5000, 10_000])(
+  'I11 such steps arrive in their order, for one rests on the other (%i ms later)',
+  async (laterMs) => {
+    const world = new World()
+    const runtime = world.client()
+    const memory = memoryStore({ runtime })
+    const store = faultyStore(memory, { runtime })
+    const steps = ['invoice', 'pay', 'ship']
+    const first = withIdempotency(
+      { store, operation: 'pay', key: 1, leaseMs: 5 * MINUTE, onEvent: () => undefined },
+      async ({ checkpoint }) => {
+        store.wire.cut('drop-request')
+        for (const name of steps) await checkpoint(name, () => 1)
+        throw new Error('the mail is down')
+      },
+    )
+    await expect(world.run(first)).rejects.toThrow('mail')
+    await world.advance(MINUTE + laterMs)
+    const execute = vi.spyOn(memory, 'execute')
+    store.wire.heal()
+    await world.advance(MINUTE)
+    expect(execute.mock.calls).toMatchObject(steps.map((name) => [{ name }, {}]))
+  },
+)
