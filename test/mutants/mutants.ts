@@ -636,12 +636,12 @@ const bugs = {
   'middleware/decorators.ts': [
     {
       name: 'a decorated method loses its this',
-      find: 'return withMetadata(first as Method, wrap)',
-      replace: 'return withMetadata((first as Method).bind(undefined), wrap)',
+      find: 'return protect(first as Method)',
+      replace: 'return protect((first as Method).bind(undefined))',
     },
     {
       name: 'a legacy decorator does nothing',
-      find: 'descriptor.value = withMetadata(descriptor.value, wrap)',
+      find: 'descriptor.value = protect(descriptor.value)',
       replace: '',
     },
   ],
