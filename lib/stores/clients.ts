@@ -104,7 +104,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('postgres').catch(ifMissing('postgres'))
   if (!found) return undefined
-  const { isFromReplica, isReadOnly } = await import('./postgres/client.ts')
+  const { isFromReplica, isAstray } = await import('./postgres/client.ts')
   const seconds = timeoutMs / 1000
   const connect = () =>
     found.default(url, {
@@ -132,7 +132,7 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
     answered.then(
       ([answer]) => isFromReplica(answer) && pool.replace(asked),
       // What the server has not said may be a certificate's fault, and only a new pool reads those again.
-      (error) => (isReadOnly(error) ? pool.replace(asked) : error?.severity === undefined && pool.renew(asked)),
+      (error) => (isAstray(error) ? pool.replace(asked) : error?.severity === undefined && pool.renew(asked)),
     )
     return answered
   }

@@ -58,6 +58,17 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     await expect.poll(() => ask('SELECT 1 AS one')).toEqual({ one: 1 })
   })
 
+  test.each(CLIENTS)('I11 %s leaves a connection that was made under a wrong search_path', async (client, connected) => {
+    const admin = await askerOf(withPg, serverUrl('postgres'), 60_000)
+    const username = `astray_${client}`
+    await admin(`CREATE ROLE ${username} LOGIN SUPERUSER; ALTER ROLE ${username} SET search_path = nowhere`)
+    await admin(`CREATE TABLE ${username} AS SELECT 1 AS one`)
+    const ask = await askerOf(connected, Object.assign(new URL(serverUrl('postgres')), { username }).href, 60_000)
+    await expect(ask(`TABLE ${username}`)).rejects.toThrow('does not exist')
+    await admin(`ALTER ROLE ${username} RESET ALL`)
+    expect(await ask(`TABLE ${username}`)).toEqual({ one: 1 })
+  })
+
   test('I11 postgres goes back to its connections after a request that was only slow, if new logins are refused', async () => {
     const admin = await askerOf(withPg, serverUrl('postgres'), 60_000)
     await admin('CREATE ROLE slow_once LOGIN')

@@ -258,12 +258,16 @@ function withoutValues(error: unknown): unknown {
 }
 
 const READ_ONLY = '25006'
+const NO_TABLE = '42P01'
 
 /** What a former primary says after a failover. Where all is serializable it refuses sooner, with the code of any unsupported feature. */
-export function isReadOnly(error: unknown): boolean {
+function isReadOnly(error: unknown): boolean {
   const { code, routine } = Object(error)
   return code === READ_ONLY || (code === '0A000' && routine === 'GetSerializableTransactionSnapshot')
 }
+
+/** A new connection may fare better: an old one keeps its server, and its `search_path`. */
+export const isAstray = (error: unknown): boolean => isReadOnly(error) || Object(error).code === NO_TABLE
 
 type Fields = { readonly [field: string]: unknown }
 
