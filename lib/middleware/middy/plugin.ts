@@ -80,12 +80,19 @@ function checkHooks(config: PluginConfig): void {
 
 /** The answer or the error of an early time-out, on its way through middy into the request. */
 class EarlyTimeout {
+  readonly mark = EARLY_TIMEOUT
   readonly outcome: unknown
 
   constructor(outcome: unknown) {
-    this.outcome = readable(() => outcome instanceof EarlyTimeout) ? (outcome as EarlyTimeout).outcome : outcome
+    this.outcome = isEarlyTimeout(outcome) ? outcome.outcome : outcome
   }
 }
+
+/** The same in every copy of the package. */
+const EARLY_TIMEOUT = Symbol.for('alonce.timeout')
+
+const isEarlyTimeout = (value: unknown): value is EarlyTimeout =>
+  readable(() => Object.hasOwn(Object(value), 'mark') && (value as EarlyTimeout).mark) === EARLY_TIMEOUT
 
 /**
  * middy's early time-out knows no request: its outcome is marked here, and unwrapped where middy assigns it. At once: a handler that ends
@@ -115,10 +122,9 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
   const values: { event: unknown; response: unknown; error: unknown } = request
   const { event, response, error } = values
   const unwrap = (value: unknown): unknown => {
-    const timeout = readable(() => value instanceof EarlyTimeout && value)
-    if (!timeout) return value
+    if (!isEarlyTimeout(value)) return value
     trace.timedOut = true
-    return timeout.outcome
+    return value.outcome
   }
   define(request, 'event', {
     initial: event,

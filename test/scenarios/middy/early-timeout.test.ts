@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { GRACE, outcome, work } from '../idempotency/stage.ts'
 import { hosts, invocation, type MiddyStage, open, type Payment, payment } from './stage.ts'
 
@@ -172,6 +172,14 @@ describe.each(hosts)('middy’s early time-out on $name under middy $major', (ho
   test('a plugin within a plugin gives the time-out’s answer as it is', async () => {
     const s = await open(host)
     expect(await slow(s, aloncePlugin(aloncePlugin({ timeoutEarlyResponse: () => 504 }))).call()).toEqual({ value: 504 })
+    await expectLeftToTheLease(s)
+  })
+
+  test('so does one of another copy of the package', async () => {
+    const s = await open(host)
+    vi.resetModules()
+    const other = await import('alonce/middy')
+    expect(await slow(s, aloncePlugin(other.aloncePlugin({ timeoutEarlyResponse: () => 504 }))).call()).toEqual({ value: 504 })
     await expectLeftToTheLease(s)
   })
 
