@@ -1,5 +1,6 @@
 import { expect, test, vi } from 'vitest'
-import { withIdempotency } from '../../lib/index.ts'
+import { inOvertime } from '../../lib/idempotency/overtime.ts'
+import { AlonceError, withIdempotency } from '../../lib/index.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
@@ -62,6 +63,25 @@ test.each([
   wire.heal()
   await world.advance(10_000)
   expect(await retry()).toBe(value)
+})
+
+test('I11 such a step is given up after a lasting error', async () => {
+  const { world, wire, memory, retry } = await failInOutage({ chargeMs: 100 })
+  vi.spyOn(memory, 'execute').mockRejectedValueOnce(new AlonceError('RECORD_UNREADABLE', 'Damaged.'))
+  wire.heal()
+  await world.advance(MINUTE)
+  expect(await retry()).toBe('second')
+})
+
+test('I11 such steps keep 64 MB at most, and take neither room nor turns from results', async () => {
+  const world = new World()
+  const store = memoryStore({ runtime: world.client() })
+  const small = { bytes: 1_000_000, isOver: () => false, send: async () => 'sent' }
+  const hanging = vi.fn(() => new Promise(() => undefined))
+  void inOvertime(store, { ...small, kind: 'step', bytes: 63_000_000, send: hanging })
+  expect(await world.run(inOvertime(store, { ...small, kind: 'step' }))).toBeUndefined()
+  expect(await world.run(inOvertime(store, { ...small, kind: 'result' }))).toBe('sent')
+  expect(hanging).toHaveBeenCalledOnce()
 })
 
 test.each([0, 5000, 10_000])(
