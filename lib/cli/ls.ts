@@ -75,7 +75,8 @@ interface Filter {
 
 async function collect(session: Session, pages: ReturnType<Backend['list']>, filter: Filter): Promise<Listing> {
   const { err } = session.host
-  const rows: Row[] = []
+  // Redis and a quorum may tell of a key twice.
+  const rows = new Map<string, Row>()
   let scanned = 0
   let readUnits: number | undefined
   let next: string | undefined
@@ -83,12 +84,12 @@ async function collect(session: Session, pages: ReturnType<Backend['list']>, fil
     scanned += page.scanned
     if (page.readUnits !== undefined) readUnits = (readUnits ?? 0) + page.readUnits
     next = page.next
-    if (err.isTTY && next !== undefined) err.write(`${CLEAR_LINE}read ${scanned} items, found ${rows.length} records `)
+    if (err.isTTY && next !== undefined) err.write(`${CLEAR_LINE}read ${scanned} items, found ${rows.size} records `)
     for (const [index, entry] of page.entries.entries()) {
       const row = filter.rowOf(entry)
       if (row.state !== 'unreadable' && !filter.states.includes(row.state)) continue
-      rows.push(row)
-      if (rows.length < filter.limit) continue
+      rows.set(row.key, row)
+      if (rows.size < filter.limit) continue
       const more = index < page.entries.length - 1 || next !== undefined
       return { rows: sorted(rows), scanned, readUnits, next: more ? entry.position : undefined }
     }
@@ -96,7 +97,7 @@ async function collect(session: Session, pages: ReturnType<Backend['list']>, fil
   return { rows: sorted(rows), scanned, readUnits, next }
 }
 
-const sorted = (rows: readonly Row[]): readonly Row[] => rows.toSorted((a, b) => (a.key < b.key ? -1 : 1))
+const sorted = (rows: ReadonlyMap<string, Row>): readonly Row[] => [...rows.values()].sort((a, b) => (a.key < b.key ? -1 : 1))
 
 const HEADER = ['STATE', 'KEY', 'LABEL', 'AGE', 'LEASE', ''].map((text): Cell => ({ text, color: 'dim' }))
 

@@ -7,8 +7,7 @@ import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 
 /** What the command line does on any database with rows, on the smallest one. */
-function opened(): { readonly rows: MemoryRows; readonly backend: ReturnType<typeof rowsBackend> } {
-  const rows = new MemoryRows(Date.now)
+function opened(rows = new MemoryRows(Date.now)) {
   const diagnose = async () => []
   return { rows, backend: rowsBackend({ store: rowStore(rows), rows, name: 'memory', diagnose, close: async () => undefined }) }
 }
@@ -39,6 +38,16 @@ test('a list continues behind any of its entries', async () => {
     const rest = await pagesOf(backend.list({ ...ALL, from: entries[shown - 1]?.position }))
     expect(rest.flatMap((page) => page.entries.map(({ key }) => key))).toEqual(entries.slice(shown).map(({ key }) => key))
   }
+})
+
+test('a list that continues misses nothing when its page has another order by now, as on a Redis that has grown', async () => {
+  const { rows, backend } = opened()
+  for (const key of ['a', 'b', 'c']) await acquireLock({ store: backend.store, key })
+  const [first] = await pagesOf(backend.list(ALL))
+  const page = await rows.list({ prefix: '', from: undefined, most: 9 })
+  vi.spyOn(rows, 'list').mockResolvedValue({ ...page, rows: page.rows.toReversed() })
+  const [rest] = await pagesOf(opened(rows).backend.list({ ...ALL, from: first?.entries[0]?.position }))
+  expect(rest?.entries.map(({ key }) => key)).toEqual(expect.arrayContaining(['lock/b', 'lock/c']))
 })
 
 test('lists a row that holds no record as unreadable', async () => {

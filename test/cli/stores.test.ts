@@ -11,7 +11,7 @@ import type { Finding } from '../../lib/cli/backend.ts'
 import type { CliHost } from '../../lib/cli/host.ts'
 import { alonce } from '../../lib/cli/program.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
-import { acquireLock, type CrashedAttempt, withIdempotency } from '../../lib/index.ts'
+import { acquireLock, type CrashedAttempt, withIdempotency, withLock } from '../../lib/index.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
@@ -435,12 +435,16 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
-  test.skipIf(serverMissing('postgres'))('PostgreSQL: a column that takes a begin, but no result', async () => {
+  test.skipIf(serverMissing('postgres')).each([
+    ['a narrow column', 'ALTER TABLE $t ALTER body TYPE varchar(400)'],
+    ['a narrow domain', 'CREATE DOMAIN $t_d varchar(400); ALTER TABLE $t ALTER body TYPE $t_d'],
+    ['an index of the body', 'CREATE INDEX ON $t (key) INCLUDE (body)'],
+  ])('PostgreSQL: %s takes a begin, but no result', async (_what, change) => {
     const table = name()
     const client = new pg.Client(serverUrl('postgres'))
     await client.connect()
     onTestFinished(() => client.end())
-    await client.query(postgresTable(table).replace('body text', 'body varchar(400)'))
+    await client.query(`${postgresTable(table)}; ${change.replaceAll('$t', table)}`)
     const url = `${serverUrl('postgres')}?table=${table}`
     const finding = (await wrongWith(url))['postgres.table']
     expect(finding).toMatchObject({ severity: 'error' })
@@ -487,6 +491,16 @@ describe('doctor finds what is wrong', () => {
       )
     }
     expect((await type({}, 'purge', '--store', `quorum: ${urls.join(' ')}`)).out).toBe('Deleted 3003 old records.\n')
+  })
+
+  test('ls shows a record of a quorum once, though it has to repair it', async () => {
+    const urls = [1, 2, 3].map(() => `sqlite:${join(folder, `${name()}.db`)}`)
+    await using store = await openStore(`quorum: ${urls.join(' ')}`)
+    await withLock({ store, key: 'job' }, () => undefined)
+    using database = new DatabaseSync(urls[1]?.slice('sqlite:'.length) ?? '')
+    database.exec('DELETE FROM alonce')
+    const { out } = await type({}, 'ls', '--all', '--json', '--store', `quorum: ${urls[0]} ${urls[1]} redis://127.0.0.1:1`)
+    expect(JSON.parse(out).records).toMatchObject([{ key: 'lock/job' }])
   })
 
   test('a quorum whose members are away', async () => {

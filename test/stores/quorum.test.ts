@@ -49,6 +49,11 @@ function far(rows: Rows, { timer }: Runtime, oneWayMs = 75): Rows {
   }
 }
 
+async function keysOf(rows: Rows, from?: string): Promise<string[]> {
+  const page = await rows.list?.({ prefix: 'lock/', from, most: 1 })
+  return [...(page?.rows ?? []).map(({ key }) => key), ...(page?.next ? await keysOf(rows, page.next) : [])]
+}
+
 afterEach(() => vi.restoreAllMocks())
 
 describe('requests to the databases', () => {
@@ -417,7 +422,25 @@ describe('the port', () => {
     expect(await quorumRows(['a', 'b', 'c'].map((name) => ({ name, load, swap }))).purge?.(100)).toBe(0)
   })
 
-  test('all keys are listed once, also those that one member has missed', async () => {
+  test('a key is listed though a reader has brought it to a member whose turn is over', async () => {
+    const [a, b, c] = three() as [MemoryRows, MemoryRows, MemoryRows]
+    await quorumRows([down('a'), b, c]).swap('lock/1', undefined, { ...row(Date.now()), untilMs: EVER })
+    const rows = quorumRows([a, down('b'), c])
+    const first = await rows.list?.({ prefix: '', from: undefined, most: 9 })
+    expect(first?.rows).toEqual([])
+    await rows.load('lock/1')
+    expect(await keysOf(rows, first?.next)).toEqual(['lock/1'])
+  })
+
+  test('a key that nobody writes meanwhile is listed once', async () => {
+    let aheadMs = 0
+    const members = three(() => Date.now() + aheadMs)
+    await quorumRows(members).swap('lock/1', undefined, { ...row(Date.now()), untilMs: EVER })
+    aheadMs = 60_000
+    expect(await keysOf(quorumRows(members))).toEqual(['lock/1'])
+  })
+
+  test('all keys are listed, also those that one member has missed', async () => {
     const [a, b, c] = ['a', 'b', 'c'].map((): Rows => sqliteRows({ path: ':memory:' })) as [Rows, Rows, Rows]
     await quorumRows([down('a'), b, c]).swap('lock/1', undefined, { ...row(Date.now()), untilMs: EVER })
     await quorumRows([a, b, down('c')]).swap('lock/2', undefined, { ...row(Date.now()), untilMs: EVER })
@@ -427,15 +450,8 @@ describe('the port', () => {
       [down('a'), b, c],
       [c, a, b],
       [unlisted(b), a, c],
-    ]) {
-      const keys: string[] = []
-      for (let from: string | undefined, isOver = false; !isOver; isOver = from === undefined) {
-        const page = await quorumRows(members).list?.({ prefix: 'lock/', from, most: 1 })
-        keys.push(...(page?.rows ?? []).map(({ key }) => key))
-        from = page?.next
-      }
-      expect(keys.sort()).toEqual(['lock/1', 'lock/2'])
-    }
+    ])
+      expect(new Set(await keysOf(quorumRows(members)))).toEqual(new Set(['lock/1', 'lock/2']))
     const halfBlind = quorumRows([unlisted(a), unlisted(b), c])
     const first = await halfBlind.list?.({ prefix: '', from: undefined, most: 9 })
     await expect(halfBlind.list?.({ prefix: '', from: first?.next, most: 9 })).rejects.toMatchObject({

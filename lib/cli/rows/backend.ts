@@ -8,7 +8,7 @@ import type { ListedRows, Row, Rows, Seen } from '../../stores/rows/rows.ts'
 import type { Store } from '../../stores/store.ts'
 import type { Backend, Finding, ListEntry, ListPage, ListQuery, RaisedFences } from '../backend.ts'
 import { UsageError } from '../host.ts'
-import { positionOf, startOf } from '../position.ts'
+import { positionOf, restOf, startOf } from '../position.ts'
 import { whyUnanswered } from '../unanswered.ts'
 
 /** A database with rows, as the command line has opened it. */
@@ -85,14 +85,13 @@ async function* pagesOf(rows: Rows, clock: LastTime, query: Omit<ListQuery, 'com
   } while (from !== undefined && left > 0)
 }
 
-/** Between pages, a list continues where the database says. Within a page, it continues behind a key. */
+/** Between pages, a list continues where the database says. Within a page, it continues behind an entry. */
 async function* list(rows: Rows, clock: LastTime, query: ListQuery): AsyncGenerator<ListPage> {
   let { from, after } = startOf(query.from)
   for await (const page of pagesOf(rows, clock, { ...query, from })) {
-    const shown = page.rows.findIndex(({ key }) => key === after) + 1
-    const entries = page.rows.slice(shown).map((row): ListEntry => {
+    const entries = restOf(page.rows, { from, after }).map((row): ListEntry => {
       const key = row.key as RecordKey
-      return { key, record: readable(row, key), position: positionOf(from, key) }
+      return { key, record: readable(row, key), position: row.position }
     })
     yield { entries, scanned: page.scanned, next: page.next === undefined ? undefined : positionOf(page.next) }
     from = page.next

@@ -67,7 +67,11 @@ const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_re
   pg_has_role('pg_read_all_stats', 'USAGE')::text AS sees,
   (current_setting('synchronous_standby_names') <> '')::text AS standbys,
   (SELECT relpersistence::text FROM pg_class WHERE oid = to_regclass($1)) AS persistence,
-  (SELECT format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = 'body' AND atttypmod > 0) AS narrow,
+  (SELECT format_type(atttypid, atttypmod) FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+    WHERE attrelid = to_regclass($1) AND attname = 'body' AND greatest(atttypmod, typtypmod) > 0) AS narrow,
+  (SELECT min(indexrelid::regclass::text) FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey)
+    JOIN pg_class c ON c.oid = indexrelid JOIN pg_am m ON m.oid = relam
+    WHERE indrelid = to_regclass($1) AND attname = 'body' AND amname = 'btree') AS index,
   EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
     WHERE i.indrelid = to_regclass($1) AND i.indisunique AND i.indnkeyatts = 1 AND a.attname = 'key')::text AS keyed`
 
@@ -137,7 +141,7 @@ function replicaFindings({ replica, commits, followers, connected, standbys, see
   return [{ check, severity: 'warning', found: `there are ${which}: a failover to one forgets the last commits`, remedy }]
 }
 
-function tableFinding({ found, persistence, keyed, narrow }: Answer, table: string): Finding {
+function tableFinding({ found, persistence, keyed, narrow, index }: Answer, table: string): Finding {
   const check = 'postgres.table'
   if (persistence === 'u')
     return {
@@ -157,8 +161,15 @@ function tableFinding({ found, persistence, keyed, narrow }: Answer, table: stri
     return {
       check,
       severity: 'error',
-      found: `the column body of ${table} is ${narrow}: a longer result is lost, and its operation runs again`,
+      found: `the column body of ${table} is ${printable(narrow)}: a longer result is lost, and its operation runs again`,
       remedy: `ALTER TABLE ${table} ALTER body TYPE text`,
+    }
+  if (index)
+    return {
+      check,
+      severity: 'error',
+      found: `an index holds the column body of ${table}: a long result is lost, and its operation runs again`,
+      remedy: `DROP INDEX ${printable(index)}`,
     }
   if (found !== null) return { check, severity: 'ok', found: `the table ${table} is there` }
   return { check, severity: 'error', found: `there is no table ${table}`, remedy: CREATE_TABLE }

@@ -125,9 +125,10 @@ const HEAD_BYTES = 128
 /** A member that is away has nothing to tell. */
 const nobody = (): undefined => undefined
 
-async function isInOneOf(members: readonly Rows[], key: string): Promise<boolean> {
+/** A row's version is a ballot, and so a time. With a later one, a reader may have brought the row there since. */
+async function wasInOneOf(members: readonly Rows[], key: string, atMs: number): Promise<boolean> {
   const found = await Promise.all(members.map((member) => member.load(key).catch(nobody)))
-  return found.some((seen) => seen?.row !== undefined)
+  return found.some((seen) => seen?.row !== undefined && seen.row.version < atMs)
 }
 
 type Queues = WeakMap<object, Queues>
@@ -231,18 +232,21 @@ export class QuorumRows implements Rows {
   }
 
   /**
-   * Member by member. A majority of them has each key, so all turn up while no more than a minority is away. A key is told of once: where it
-   * turns up first, or again if that member's list broke off.
+   * Member by member. A majority of them has each key, so all turn up while no more than a minority is away. A key is told of where it
+   * turns up first, and again if it was written meanwhile or that member's list broke off.
    */
-  async list({ prefix, from = '0:', most }: ListRows): Promise<ListedRows> {
+  async list({ prefix, from: given, most }: ListRows): Promise<ListedRows> {
     const { members, majority } = this.#quorum
-    // The member whose turn it is, those before it that have failed, and its own cursor: `2,0:…`.
-    const [at = 0, ...failed] = from.slice(0, from.indexOf(':')).split(',').map(Number)
+    // When the list began, the member whose turn it is, those before it that have failed, and its own cursor: `1798000000000,2,0:…`.
+    const from = given ?? `${(await this.load('')).now.earliest},0:`
+    const [beganMs = 0, at = 0, ...failed] = from.slice(0, from.indexOf(':')).split(',').map(Number)
     const page = await members[at]?.list?.({ prefix, from: from.slice(from.indexOf(':') + 1) || undefined, most }).catch(nobody)
     const listed = members.slice(0, at).filter((_, index) => !failed.includes(index))
     if (!page && failed.push(at) > members.length - majority)
       throw unanswered(this.name, new Error('No majority lists its rows'), false)
-    const keys = await Promise.all((page?.rows ?? []).map(async ({ key }) => ((await isInOneOf(listed, key)) ? [] : [key])))
+    const keys = await Promise.all(
+      (page?.rows ?? []).map(async ({ key }) => ((await wasInOneOf(listed, key, beganMs)) ? [] : [key])),
+    )
     const seen = await Promise.all(
       keys.flat().map(async (key) => ({ key, ...(await this.#load(key, (proposer) => proposer.read())) })),
     )
@@ -250,7 +254,7 @@ export class QuorumRows implements Rows {
     return {
       rows: seen.flatMap(({ key, row }) => (row ? [{ key, ...row }] : [])),
       scanned: page?.scanned ?? 0,
-      next: turn < members.length ? `${[turn, ...failed]}:${page?.next ?? ''}` : undefined,
+      next: turn < members.length ? `${[beganMs, turn, ...failed]}:${page?.next ?? ''}` : undefined,
       now: (seen[0] ?? page ?? (await this.load(''))).now,
     }
   }

@@ -42,7 +42,7 @@ export interface Rows {
    * @throws AlonceError `CONFIG_INVALID` for what is no client
    */
   within?(client: object): RowsWithin
-  /** All rows, page by page, in any order that lasts: for `alonce ls`. */
+  /** All rows, page by page, in any order, each at least once: for `alonce ls`. */
   list?(query: ListRows): Promise<ListedRows>
 }
 
