@@ -572,3 +572,16 @@ test('the URL of a quorum carries its keepMs', async () => {
   } as const
   await expect(store.execute(forever)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'keepMs' })
 })
+
+test('a list that continues on another process of the server, which has another order, misses nothing', async () => {
+  const keys = Array.from({ length: 40 }, (_, index) => `job-${index}`)
+  const listed = async (...options: string[]) => {
+    const ALONCE_URL = await STORES.raft.url()
+    await using store = await openStore(ALONCE_URL, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
+    await Promise.all(keys.map((key) => withLock({ store, key }, () => undefined)))
+    return JSON.parse((await type({ ALONCE_URL }, 'ls', '--all', '--json', ...options)).out)
+  }
+  const first = await listed('--limit', '10')
+  const rest = await listed('--from', first.next)
+  expect(new Set([...first.records, ...rest.records].map(({ key }) => key)).size).toBe(40)
+})

@@ -10,7 +10,7 @@ import { type Endpoint, endpointsAt } from '../../stores/raft/endpoint.ts'
 import type { Backend, Finding, ListPage, ListQuery } from '../backend.ts'
 import { iso } from '../format.ts'
 import { UsageError } from '../host.ts'
-import { positionOf, startOf } from '../position.ts'
+import { positionOf, restOf, startOf } from '../position.ts'
 import { leaderOf, megabytes } from './requests.ts'
 
 export function openRaft(address: RaftAddress): Backend {
@@ -38,9 +38,8 @@ async function* list(store: RaftClient, { prefix, from: position, scanLimit }: L
   let left = scanLimit
   do {
     const { records, next } = await store.list({ prefix, cursor: Number(from ?? 0) })
-    const entries = records
-      .slice(records.findIndex(([key]) => key === after) + 1)
-      .map(([key, bytes]) => ({ key, record: decodeRecord(Buffer.from(bytes, 'base64')), position: positionOf(from, key) }))
+    const page = records.map(([key, bytes]) => ({ key, record: decodeRecord(Buffer.from(bytes, 'base64')) }))
+    const entries = restOf(page, { from, after })
     from = next?.toString()
     after = undefined
     left -= records.length
