@@ -158,8 +158,8 @@ export function askHook<T>(name: string, hook: () => T, otherwise: T): T {
   }
 }
 
-/** For `askHook`, where `undefined` comes of a mistake that compiles: a member that is not there, a forgotten `return`. */
+/** For `askHook`, against mistakes that compile: a member that is not there, a forgotten `return`, a method that is not called. */
 export function answered<T>(answer: T): T {
-  if (answer === undefined) throw new Error('it returned undefined')
+  if (answer === undefined || typeof answer === 'function') throw new Error(`it returned ${typeof answer}`)
   return answer
 }

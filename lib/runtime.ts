@@ -147,3 +147,10 @@ export const keepingAlive = <T>(work: Promise<T>, timer: Timer = systemTimer): P
 export function backOffMs(random: Random, failures: number, [firstMs, maxMs]: readonly [number, number]): number {
   return Math.min(maxMs, firstMs * 2 ** Math.min(failures, 30)) * (0.5 + random.fraction() / 2)
 }
+
+/** Resolves when `work` has settled, or after `ms`. */
+export function atMost(timer: Timer, ms: number, work: Promise<unknown>): Promise<void> {
+  const over = new AbortController()
+  void Promise.allSettled([work]).then(() => over.abort())
+  return sleep(timer, Math.max(0, ms), over.signal)
+}

@@ -146,9 +146,10 @@ export class Attempt {
       if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : this.#successorsOutcome())
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
       if (transacted.outcome !== 'completed') return isFailure ? value : this.#successorsOutcome()
-      if (!transacted.within) return transacted.value
+      const { within } = transacted
+      if (!within) return transacted.value
       const timing = this.claim.startTiming()
-      const ending = await transacted.within.ending()
+      const ending = await this.claim.sendUntilAnswered(timing, () => within.ending()).catch(() => 'unknown' as const)
       if (typeof ending === 'object') return this.#refuse(ending)
       if (ending === 'committed') {
         new Completion(this.claim, timing).report('completed')

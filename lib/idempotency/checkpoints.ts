@@ -5,7 +5,8 @@ import { innermost, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import { isLargeStep, type Replies, type SendOptions } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
-import { keepingAlive } from '../runtime.ts'
+import { atMost, keepingAlive } from '../runtime.ts'
+import { noteLateResult } from '../stores/late-results.ts'
 import { type Claim, Delivery } from './claim.ts'
 import { checkedName, keepOpenForStep } from './operation.ts'
 import { checkSize, jsonCodec, recall, storedValue } from './result-encoding.ts'
@@ -265,7 +266,7 @@ export class Checkpoints {
       this.#unsent.set(name, text)
       // The attempt has failed, so no result will make up for it.
       isLate = this.#state === 'closed'
-      if (isLate) void delivery.afterLease('step', text.length)
+      if (isLate) this.#holdUpShutdown(delivery.afterLease('step', text.length))
       throw error
     })
     this.#unsent.delete(name)
@@ -273,6 +274,14 @@ export class Checkpoints {
     if (reply.outcome === 'lost' || reply.outcome === 'uncertain')
       throw lease.isClosed ? lease.endedError() : lease.lose(reply.outcome)
     return reply.outcome === 'exists' ? reply.value : text
+  }
+
+  /** As a late result does: while its lease lasts. */
+  #holdUpShutdown(sent: Promise<unknown>): void {
+    const { call, lease, isOnLambda } = this.#claim
+    const { store } = call.plan
+    if (!isOnLambda)
+      noteLateResult(store, atMost(store.runtime.timer, lease.recordLeftMs(this.#claim.startTiming().startedAt), sent))
   }
 
   async #decode(text: string): Promise<unknown> {

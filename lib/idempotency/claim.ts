@@ -8,7 +8,7 @@ import { startAwake, startTiming, type Timing } from '../lease/timing.ts'
 import type { SendOptions, Started } from '../records/command.ts'
 import type { RecordKey } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
-import { backOffMs, type Runtime, sleep } from '../runtime.ts'
+import { backOffMs, isLambda, type Runtime, sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { OwnedOperation } from './operation.ts'
 import type { ErrorPolicy, Plan } from './options.ts'
@@ -100,6 +100,10 @@ export class Claim {
       onEnd,
     }
     this.lease = new Lease(held, { expiresAtMs, sentAt, answeredAt })
+  }
+
+  get isOnLambda(): boolean {
+    return this.call.limit.isSet || isLambda()
   }
 
   report(event: OnceEventName, details: Details): void {

@@ -3,7 +3,7 @@ import type { Timing } from '../lease/timing.ts'
 import type { OnceComplete, Replies, SendOptions } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
-import { isLambda, sleep } from '../runtime.ts'
+import { sleep } from '../runtime.ts'
 import { noteLateResult } from '../stores/late-results.ts'
 import { type Claim, Delivery } from './claim.ts'
 import { type UnstorableCode, unstorable } from './result-encoding.ts'
@@ -42,15 +42,14 @@ export class Completion {
 
   /** Reports what came of it. `too-large`: the store's own limit is lower than it says. Never throws but for a broken invariant. */
   async store(result: StoredResult): Promise<Completed | 'too-large'> {
-    const { call, lease, owner } = this.#claim
-    const { plan, key, traceparent, limit } = call
+    const { call, lease, owner, isOnLambda } = this.#claim
+    const { plan, key, traceparent } = call
     const bytes = sizeOf(result)
     const transferMs = bytes / SLOW_BYTES_PER_MS
     if (transferMs > plan.leaseMs) await lease.renew(transferMs).catch(() => undefined) // the completion finds out
     lease.pause()
     const command = { type: 'once.complete', key, owner, result: { ...result, traceparent }, retainMs: plan.retainMs } as const
     const delivery = new Delivery(this.#claim, this.#timing, (options) => this.#send(command, options))
-    const isOnLambda = limit.isSet || isLambda()
     try {
       // Lambda freezes the process after the answer, and nothing is sent on. Nor is a large result, if its note gets through.
       const isSmall = bytes < LARGE_BYTES

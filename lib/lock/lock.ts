@@ -6,11 +6,12 @@ import { type Grant, Lease } from '../lease/lease.ts'
 import { startTiming } from '../lease/timing.ts'
 import type { Hint } from '../records/command.ts'
 import type { Fence, Holder } from '../records/record.ts'
-import { sleep } from '../runtime.ts'
+import { atMost, sleep } from '../runtime.ts'
 import { lateResultsOf } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced, type Guard } from './fenced.ts'
+import { noteRelease } from './own-releases.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
 import type { Steps } from './steps.ts'
 
@@ -170,16 +171,14 @@ export class LeasedLock implements HeldLock {
     const ended = this.giveBack().catch(() => undefined) // told by the event `release-failed`
     if (!sharesLimit) return ended
     // The operation needs as much time for its result. The tries go on meanwhile.
-    const over = new AbortController()
-    void ended.then(() => over.abort())
-    await sleep(store.runtime.timer, Math.max(MIN_RELEASE_MS, limit.leftMs(readClock(store.runtime.clock)) / 2), over.signal)
+    await atMost(store.runtime.timer, Math.max(MIN_RELEASE_MS, limit.leftMs(readClock(store.runtime.clock)) / 2), ended)
   }
 
   giveBack(): Promise<void> {
     this.#lease.look()
     this.#lease.finish('released')
     if (this.#lease.end === 'lost') return Promise.resolve()
-    this.#released ??= this.#sendRelease()
+    this.#released ??= noteRelease(this.#request, this.#sendRelease())
     return this.#released
   }
 

@@ -9,6 +9,7 @@ import { sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { backOffFurther, pauseOf, startBackOff } from './back-off.ts'
 import { isOwnGrant, LeasedLock, type LockGrant, track, untrack } from './lock.ts'
+import { afterOwnRelease } from './own-releases.ts'
 import { newOwner, QueuePlace } from './queue-place.ts'
 import { RecordReader } from './record-reader.ts'
 import { codeOf, elapsedMs, type LockRequest, monotonic, report } from './request.ts'
@@ -118,6 +119,8 @@ class Contender {
   }
 
   async #try(): Promise<Acquisition> {
+    const released = afterOwnRelease(this.#request)
+    if (released !== undefined) await released
     const first = this.#place ? await this.#readAndTry() : await this.#write()
     const { held } = first
     const waits = held && held.because !== 'queue-full' && !isOwnGrant(held.holder) && this.#leftMs() > 0

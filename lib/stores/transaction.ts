@@ -96,7 +96,9 @@ export interface Within {
   ): Promise<{ readonly outcome: 'held' } | Lost>
   /**
    * What has become of the completion, when the function has returned. An error: all was rolled back. `unrecorded`: only its savepoint was.
-   * `unknown`: the transaction is still open, or the store does not answer. Never throws.
+   * `unknown`: the transaction is still open.
+   *
+   * @throws what `Store.read` throws
    */
   ending(): Promise<'committed' | 'unknown' | 'unrecorded' | AlonceError>
 }

@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest'
 import { inOvertime } from '../../lib/idempotency/overtime.ts'
-import { AlonceError, withIdempotency } from '../../lib/index.ts'
+import { AlonceError, releaseAll, withIdempotency } from '../../lib/index.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
@@ -63,6 +63,32 @@ test.each([
   wire.heal()
   await world.advance(10_000)
   expect(await retry()).toBe(value)
+})
+
+test.each([
+  ['until it has arrived', { outageMs: 40_000, steps: ['charge'], endsMs: [40_000, 50_000] }],
+  ['no longer than its lease', { outageMs: 5 * MINUTE, steps: [], endsMs: [55_000, 61_000] }],
+  ['not on Lambda', { outageMs: 40_000, steps: [], endsMs: [0, 35_000], context: { getRemainingTimeInMillis: () => MINUTE } }],
+])('I11 a shutdown waits for such a step: %s', async (_how, { outageMs, steps, endsMs: [least = 0, most = 0], ...options }) => {
+  const world = new World()
+  const runtime = world.client()
+  const memory = memoryStore({ runtime })
+  const store = faultyStore(memory, { runtime })
+  const execute = vi.spyOn(memory, 'execute')
+  const beganMs = runtime.clock.monotonic()
+  const call = withIdempotency(
+    { store, operation: 'pay', key: 1, onEvent: () => undefined, ...options },
+    async ({ checkpoint }) => {
+      store.wire.cut('drop-request')
+      runtime.timer.after(outageMs, () => store.wire.heal())
+      await checkpoint('charge', () => 1)
+      throw new Error('the mail is down')
+    },
+  )
+  await world.run(call.catch(() => releaseAll(store)))
+  expect(execute.mock.calls.slice(1)).toMatchObject(steps.map((name) => [{ name }, {}]))
+  expect(runtime.clock.monotonic() - beganMs).toBeGreaterThanOrEqual(least)
+  expect(runtime.clock.monotonic() - beganMs).toBeLessThan(most)
 })
 
 test('I11 such a step is given up after a lasting error', async () => {

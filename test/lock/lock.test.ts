@@ -3,6 +3,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { type AlonceEvent, acquireLock, isAlonceError, LeaseEndedError, tryAcquireLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { LockRecord } from '../../lib/records/record.ts'
+import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
 import { World } from '../support/world.ts'
@@ -35,6 +36,20 @@ describe('a handle', () => {
     expect(lock.owner).not.toBe('')
     expect(inspect(lock, { depth: 9, showHidden: true })).not.toContain(lock.owner)
     expect(JSON.stringify(lock)).not.toContain(lock.owner)
+  })
+
+  test.each([
+    [50, { fence: 2, tookMs: 50 }],
+    [4000, { fence: undefined, tookMs: 1000 }],
+  ])('whose release takes %i ms is waited for by the next try of its process, up to a second', async (releaseMs, expected) => {
+    const { world, client, memory: store } = setUp()
+    const lock = await acquireLock({ store, key: 'k' })
+    const execute = store.execute.bind(store)
+    vi.spyOn(store, 'execute').mockImplementationOnce((...sent) => sleep(client.timer, releaseMs).then(() => execute(...sent)))
+    const beganMs = client.clock.monotonic()
+    lock[Symbol.dispose]()
+    const next = await world.run(tryAcquireLock({ store, key: 'k' }))
+    expect({ fence: next?.fence, tookMs: Math.round(client.clock.monotonic() - beganMs) }).toEqual(expected)
   })
 
   test('is released by await using, also when that release fails', async () => {

@@ -518,8 +518,8 @@ const bugs = {
     },
     {
       name: 'an attempt completes again after its transaction',
-      find: 'if (!transacted.within) return transacted.value',
-      replace: 'if (!transacted.within) return this.#successorsOutcome()',
+      find: 'if (!within) return transacted.value',
+      replace: 'if (!within) return this.#successorsOutcome()',
     },
     {
       name: 'a failure after the transaction abandons the record',

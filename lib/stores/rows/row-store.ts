@@ -119,7 +119,7 @@ class RowStore implements Store {
     this.#turns = new Turns(runtime.timer)
     if (rows.within) {
       const within = rows.within.bind(rows)
-      // Nothing holds these back: they are asked once, and only their answer tells a rollback.
+      // Nothing holds these back: only their answer tells a rollback.
       const call = (): RowsCall => new RowsCall({ ...this.#connection, backlog: new Backlog() }, {})
       this.within = (client) => new RecordsWithin(within(client), call)
     }

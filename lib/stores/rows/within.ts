@@ -53,14 +53,10 @@ export class RecordsWithin implements Within {
   }
 
   async ending(): ReturnType<Within['ending']> {
-    try {
-      if (await this.#isCommitted()) return 'committed'
-      const { undone } = await this.#call().ask(() => this.#rows.ending())
-      if (undone !== 'all') return undone ? 'unrecorded' : 'unknown'
-      return new AlonceError('TRANSACTION_REFUSED', 'The transaction that completed the operation was rolled back. Try again.')
-    } catch {
-      return 'unknown'
-    }
+    if (await this.#isCommitted()) return 'committed'
+    const { undone } = await this.#call().ask(() => this.#rows.ending())
+    if (undone !== 'all') return undone ? 'unrecorded' : 'unknown'
+    return new AlonceError('TRANSACTION_REFUSED', 'The transaction that completed the operation was rolled back. Try again.')
   }
 
   /** By the record itself: after a crash or a failover, another transaction may have the number of ours. */

@@ -407,6 +407,14 @@ describe.each(places)('$name on $on', ({ name, backend, wrap }) => {
     expect(answers).toEqual([{ ok: false }, { ok: true }, { ok: true }])
   })
 
+  test('I57 a storeWhen that returns a method instead of calling it is warned of', async () => {
+    const s = await stage(backend)
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const charge = wrap(async () => ({ id: 1, ok: () => false }), { ...options(s.actor()), storeWhen: (result) => result.ok })
+    await s.world.run(charge(p1))
+    expect(warn).toHaveBeenCalledWith(expect.stringMatching(/storeWhen.*function/))
+  })
+
   test('I57 a result of which storeWhen says nothing is kept, with a warning', async () => {
     const s = await stage(backend)
     const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()

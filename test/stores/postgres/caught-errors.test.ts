@@ -17,8 +17,9 @@ async function setUp() {
     return pool.end()
   })
   await within.query('BEGIN')
-  const line = { isCut: false }
-  const query = (text: string, values: unknown[]) => (line.isCut ? Promise.reject(new Error('cut')) : pool.query(text, values))
+  const line = { failures: 0 }
+  const query = (text: string, values: unknown[]) =>
+    line.failures-- > 0 ? Promise.reject(new Error('cut')) : pool.query(text, values)
   const store = postgresStore({ client: { query }, table, requestTimeoutMs: 60_000 })
   return { within, line, options: { store, operation: 'pay' } }
 }
@@ -26,14 +27,31 @@ async function setUp() {
 describe.skipIf(serverMissing('postgres'))('a function that catches the failure of its transaction, and says so', () => {
   test('H3 the database has gone before the COMMIT: the client gets the 500, not the receipt', async () => {
     const { within, line, options } = await setUp()
-    const pay = fetchIdempotency(async () => {
-      await currentOperation().complete(new Response('paid', { status: 201 }), { within })
-      await within.query('ROLLBACK')
-      line.isCut = true
-      return new Response('try again', { status: 500 })
-    }, options)
+    const pay = fetchIdempotency(
+      async () => {
+        await currentOperation().complete(new Response('paid', { status: 201 }), { within })
+        await within.query('ROLLBACK')
+        line.failures = Number.POSITIVE_INFINITY
+        return new Response('try again', { status: 500 })
+      },
+      { ...options, leaseMs: 4000 },
+    )
     const response = await pay(new Request('https://example.com', { method: 'POST', headers: { 'Idempotency-Key': 'p1' } }))
     expect(response.status).toBe(500)
+  })
+
+  test.each([
+    ['COMMIT', 'declined', 'paid'],
+    ['ROLLBACK', 'paid', 'TRANSACTION_REFUSED'],
+  ])('I34 the question about a %s meets a dead connection, and is asked again', async (end, said, told) => {
+    const { within, line, options } = await setUp()
+    const call = withIdempotency({ ...options, key: 'p1' }, async (operation) => {
+      await operation.complete('paid', { within })
+      await within.query(end)
+      line.failures = 2
+      return said
+    })
+    expect(await call.catch(({ code }) => code)).toBe(told)
   })
 
   test('I34 the COMMIT is lost, and the server still waits for it: the caller gets no receipt', async () => {
