@@ -68,8 +68,8 @@ export interface ListEntry {
   readonly key: RecordKey
   /** An error code if the record can't be read. */
   readonly record: AlonceRecord | ErrorCode
-  /** The position after this entry. */
-  readonly position: string
+  /** The position after this entry. `undefined`: the list has to go on to the page's end. */
+  readonly position?: string | undefined
 }
 
 export type Severity = 'ok' | 'note' | 'warning' | 'error'

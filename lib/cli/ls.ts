@@ -89,10 +89,11 @@ async function collect(session: Session, pages: ReturnType<Backend['list']>, fil
       const row = filter.rowOf(entry)
       if (row.state !== 'unreadable' && !filter.states.includes(row.state)) continue
       rows.set(row.key, row)
-      if (rows.size < filter.limit) continue
+      if (rows.size < filter.limit || entry.position === undefined) continue
       const more = index < page.entries.length - 1 || next !== undefined
       return { rows: sorted(rows), scanned, readUnits, next: more ? entry.position : undefined }
     }
+    if (rows.size >= filter.limit) break
   }
   return { rows: sorted(rows), scanned, readUnits, next }
 }

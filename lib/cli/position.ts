@@ -11,17 +11,25 @@ export const positionOf = (from: string | undefined, after?: string): string =>
   Buffer.from(JSON.stringify([from ?? null, after])).toString('base64url')
 
 /**
- * What is left of a page, each with its position. A mark stands for an entry and all before it: if those are others by now, the whole page
- * is left. A record may be shown twice, then, but none is skipped.
+ * What is left of a page, each with its position. Without the mark `after`, the page has changed: all of it is left, and without positions,
+ * or the list of a busy store would never get past it.
  */
 export function restOf<E extends { readonly key: string }>(
   page: readonly E[],
   { from, after }: Start,
-): readonly (E & { readonly position: string })[] {
-  const marks: string[] = []
-  for (const { key } of page) marks.push(hash('sha256', `${marks.at(-1) ?? ''} ${key}`).slice(0, 16))
+): readonly (E & { readonly position?: string })[] {
+  const marks = marksOf(page.map(({ key }) => key))
   const shown = after === undefined ? 0 : marks.indexOf(after) + 1
+  if (after !== undefined && shown === 0) return page
   return page.map((entry, at) => ({ ...entry, position: positionOf(from, marks[at]) })).slice(shown)
+}
+
+/** The order of the keys lasts. Any other may change, so there a mark stands for a key and all before it. */
+function marksOf(keys: readonly string[]): readonly string[] {
+  if (keys.every((key, at) => key > (keys[at - 1] ?? ''))) return keys
+  const marks: string[] = []
+  for (const key of keys) marks.push(hash('sha256', `${marks.at(-1) ?? ''} ${key}`).slice(0, 16))
+  return marks
 }
 
 export function startOf(position: string = positionOf(undefined)): Start {

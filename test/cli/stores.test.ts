@@ -585,3 +585,23 @@ test('a list that continues on another process of the server, which has another 
   const rest = await listed('--from', first.next)
   expect(new Set([...first.records, ...rest.records].map(({ key }) => key)).size).toBe(40)
 })
+
+test.each(['sqlite', 'raft'] as const)(
+  'a list on %s comes to its end, though other records come between its parts',
+  async (kind) => {
+    const ALONCE_URL = await STORES[kind].url()
+    await using store = await openStore(ALONCE_URL, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
+    const names = (length: number): string[] => Array.from({ length }, name)
+    await using _held = await acquireLock({ store, keys: names(9) })
+    const listed: string[] = []
+    for (let from: string[] = [], parts = 0; parts < 3; parts++) {
+      const { records, next } = JSON.parse((await type({ ALONCE_URL }, 'ls', '--limit', '3', '--json', ...from)).out)
+      listed.push(...records.map(({ key }: { key: string }) => key))
+      if (!next) break
+      from = ['--from', next]
+      await Promise.all(names(30).map((key) => withLock({ store, key }, () => undefined)))
+    }
+    if (kind === 'sqlite') expect(listed).toHaveLength(9)
+    expect(new Set(listed).size).toBe(9)
+  },
+)
