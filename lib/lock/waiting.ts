@@ -9,7 +9,7 @@ import { sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { backOffFurther, pauseOf, startBackOff } from './back-off.ts'
 import { isOwnGrant, LeasedLock, type LockGrant, track, untrack } from './lock.ts'
-import { afterOwnRelease } from './own-releases.ts'
+import { releaseUnderWay } from './own-releases.ts'
 import { newOwner, QueuePlace } from './queue-place.ts'
 import { RecordReader } from './record-reader.ts'
 import { codeOf, elapsedMs, type LockRequest, monotonic, report } from './request.ts'
@@ -40,6 +40,7 @@ const STALE_PAUSE_MS = 20
 const END_JITTER_MS = 100
 /** A grant with less of its lease left than this is of no use to anybody. */
 const MIN_SHARE_LEFT = 0.1
+const OWN_RELEASE_MS = 1000
 const TAKE_BACK_TIMEOUT_MS = 1000
 const MIN_TAKE_BACK_MS = 100
 /** With less than this left, an invocation is as good as over. */
@@ -84,7 +85,9 @@ class Contender {
     signal?.throwIfAborted()
     track(store, this)
     try {
-      const outcome = await this.#try()
+      const release = releaseUnderWay(this.#request)
+      let outcome = await this.#try()
+      if (outcome.held && release !== undefined) outcome = await this.#tryAfter(release, outcome.held)
       if (signal?.aborted || (outcome.lock && this.#isStopped)) {
         if (outcome.lock) await outcome.lock[Symbol.asyncDispose]()
         signal?.throwIfAborted()
@@ -99,7 +102,7 @@ class Contender {
       // Out of the queue, whatever happened: a lock that is handed to nobody is lost for seconds.
       if (this.#place?.taken) await this.#takeBack()
       this.#place?.leave()
-      if (this.#either) this.#stopped.abort() // it lets go of the caller's signal
+      if (this.#either) this.#stopped.abort() // it ends a sleep, and lets go of the caller's signal
       untrack(store, this)
       this.#over.resolve()
     }
@@ -119,12 +122,18 @@ class Contender {
   }
 
   async #try(): Promise<Acquisition> {
-    const released = afterOwnRelease(this.#request)
-    if (released !== undefined) await released
     const first = this.#place ? await this.#readAndTry() : await this.#write()
     const { held } = first
     const waits = held && held.because !== 'queue-full' && !isOwnGrant(held.holder) && this.#leftMs() > 0
     return waits ? this.#wait(held) : first
+  }
+
+  /** The try may have overtaken this release of its own process: the caller would skip its work, though nobody does that. */
+  async #tryAfter(release: Promise<void>, held: HeldByOther): Promise<Acquisition> {
+    const { limit, waitMs } = this.#request
+    if (this.#place || waitMs >= OWN_RELEASE_MS) return { held }
+    await Promise.race([release.catch(() => undefined), this.#sleep(limit.spareMs(OWN_RELEASE_MS, this.#now()))])
+    return this.#isOver() ? { held } : this.#writeBehind(held)
   }
 
   #report(outcome: Acquisition): void {
@@ -177,8 +186,8 @@ class Contender {
 
   #signal(): AbortSignal {
     const { signal } = this.#request
-    if (signal) this.#either ??= anyOf([this.#stopped.signal, signal])
-    return this.#either ?? this.#stopped.signal
+    this.#either ??= signal ? anyOf([this.#stopped.signal, signal]) : this.#stopped.signal
+    return this.#either
   }
 
   #now(): ClockReading {

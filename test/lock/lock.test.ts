@@ -52,6 +52,23 @@ describe('a handle', () => {
     expect({ fence: next?.fence, tookMs: Math.round(client.clock.monotonic() - beganMs) }).toEqual(expected)
   })
 
+  test.each([
+    ['a free permit is taken at once', { limit: 2 }, 'granted', 0],
+    ['a short wait lasts until it has arrived', { waitMs: 20 }, 'granted', 500],
+    ['a signal ends the wait', { abortMs: 100 }, 'aborted', 100],
+  ])('whose release is on its way: %s', async (_what, given, outcome, tookMs) => {
+    const { limit, waitMs, abortMs } = { limit: undefined, waitMs: 0, abortMs: 9000, ...given }
+    const { world, client, memory: store } = setUp()
+    const lock = await acquireLock({ store, key: 'k', limit })
+    const execute = store.execute.bind(store)
+    vi.spyOn(store, 'execute').mockImplementationOnce((...sent) => sleep(client.timer, 500).then(() => execute(...sent)))
+    const [beganMs, stop] = [client.clock.monotonic(), new AbortController()]
+    client.timer.after(abortMs, () => stop.abort('aborted'))
+    void lock.release()
+    const next = acquireLock({ store, key: 'k', limit, waitMs, signal: stop.signal }).then(() => 'granted', String)
+    expect([await world.run(next), Math.round(client.clock.monotonic() - beganMs)]).toEqual([outcome, tookMs])
+  })
+
   test('is released by await using, also when that release fails', async () => {
     const { world, memory, store, wire, events, onEvent } = setUp()
     const block = async (): Promise<string> => {
