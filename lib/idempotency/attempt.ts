@@ -149,7 +149,9 @@ export class Attempt {
       const { within } = transacted
       if (!within) return transacted.value
       const timing = this.claim.startTiming()
-      const ending = await this.claim.sendUntilAnswered(timing, () => within.ending()).catch(() => 'unknown' as const)
+      const ending = await this.claim
+        .sendUntilAnswered(timing, (options) => within.ending(options))
+        .catch(() => 'unknown' as const)
       if (typeof ending === 'object') return this.#refuse(ending)
       if (ending === 'committed') {
         new Completion(this.claim, timing).report('completed')

@@ -100,7 +100,7 @@ export interface Within {
    *
    * @throws what `Store.read` throws
    */
-  ending(): Promise<'committed' | 'unknown' | 'unrecorded' | AlonceError>
+  ending(options?: SendOptions): Promise<'committed' | 'unknown' | 'unrecorded' | AlonceError>
 }
 
 /** The condition of one of the items that the caller gave to `transact` does not hold. Nothing was written, and the operation goes on. */

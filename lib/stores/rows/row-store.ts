@@ -120,7 +120,7 @@ class RowStore implements Store {
     if (rows.within) {
       const within = rows.within.bind(rows)
       // Nothing holds these back: only their answer tells a rollback.
-      const call = (): RowsCall => new RowsCall({ ...this.#connection, backlog: new Backlog() }, {})
+      const call = (options: SendOptions): RowsCall => new RowsCall({ ...this.#connection, backlog: new Backlog() }, options)
       this.within = (client) => new RecordsWithin(within(client), call)
     }
   }

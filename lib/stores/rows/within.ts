@@ -1,5 +1,5 @@
 import { AlonceError } from '../../errors.ts'
-import type { Command, Lost, Replies } from '../../records/command.ts'
+import type { Command, Lost, Replies, SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, Fence, RecordKey } from '../../records/record.ts'
 import type { TokenCompletion, Within } from '../transaction.ts'
 import type { RowsCall } from './call.ts'
@@ -10,11 +10,11 @@ import type { RowsWithin } from './rows.ts'
 /** Records in a transaction that the caller has opened. Its locks see to it that what is true here is true until its end. */
 export class RecordsWithin implements Within {
   readonly #rows: RowsWithin
-  readonly #call: () => RowsCall
+  readonly #call: (options: SendOptions) => RowsCall
   #written: TokenCompletion | undefined
 
   /** `call`: for what is asked outside of the transaction. */
-  constructor(rows: RowsWithin, call: () => RowsCall) {
+  constructor(rows: RowsWithin, call: (options: SendOptions) => RowsCall) {
     this.#rows = rows
     this.#call = call
   }
@@ -52,18 +52,19 @@ export class RecordsWithin implements Within {
     return isHeldBy(recordOf(seen?.row, key), grant) ? { outcome: 'held' } : this.#lost(key)
   }
 
-  async ending(): ReturnType<Within['ending']> {
-    if (await this.#isCommitted()) return 'committed'
-    const { undone } = await this.#call().ask(() => this.#rows.ending())
+  async ending({ timeoutMs }: SendOptions = {}): ReturnType<Within['ending']> {
+    const call = this.#call({ timeoutMs })
+    if (await this.#isCommitted(call)) return 'committed'
+    const { undone } = await call.ask(() => this.#rows.ending())
     if (undone !== 'all') return undone ? 'unrecorded' : 'unknown'
     return new AlonceError('TRANSACTION_REFUSED', 'The transaction that completed the operation was rolled back. Try again.')
   }
 
   /** By the record itself: after a crash or a failover, another transaction may have the number of ours. */
-  async #isCommitted(): Promise<boolean> {
+  async #isCommitted(call: RowsCall): Promise<boolean> {
     if (!this.#written) return false
     const { key, token } = this.#written
-    const record = recordOf((await this.#call().load(key)).row, key)
+    const record = recordOf((await call.load(key)).row, key)
     return record?.kind === 'once' && record.token === token
   }
 

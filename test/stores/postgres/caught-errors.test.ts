@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto'
+import { setTimeout as delay } from 'node:timers/promises'
 import { currentOperation, type Operation, withIdempotency } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { postgresStore, postgresTable } from 'alonce/postgres'
@@ -17,9 +18,12 @@ async function setUp() {
     return pool.end()
   })
   await within.query('BEGIN')
-  const line = { failures: 0 }
-  const query = (text: string, values: unknown[]) =>
-    line.failures-- > 0 ? Promise.reject(new Error('cut')) : pool.query(text, values)
+  const line = { failures: 0, isSlow: false }
+  const query = async (text: string, values: unknown[]) => {
+    if (line.failures-- > 0) throw new Error('cut')
+    const answer = await pool.query(text, values)
+    return line.isSlow ? delay(20_000, answer, { ref: false }) : answer
+  }
   const store = postgresStore({ client: { query }, table, requestTimeoutMs: 60_000 })
   return { within, line, options: { store, operation: 'pay' } }
 }
@@ -52,6 +56,18 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
       return said
     })
     expect(await call.catch(({ code }) => code)).toBe(told)
+  })
+
+  test('I34 that question ends with the invocation, not with the store’s own time-out', async () => {
+    const { within, line, options } = await setUp()
+    const context = { getRemainingTimeInMillis: () => 5000 }
+    const call = withIdempotency({ ...options, key: 'p1', context }, async (operation) => {
+      await operation.complete('paid', { within })
+      await within.query('COMMIT')
+      line.isSlow = true
+      return 'its own word'
+    })
+    expect(await call).toBe('its own word')
   })
 
   test('I34 the COMMIT is lost, and the server still waits for it: the caller gets no receipt', async () => {
