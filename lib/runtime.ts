@@ -149,8 +149,9 @@ export function backOffMs(random: Random, failures: number, [firstMs, maxMs]: re
 }
 
 /** Resolves when `work` has settled, or after `ms`. */
-export function atMost(timer: Timer, ms: number, work: Promise<unknown>): Promise<void> {
+export function atMost(timer: Timer, ms: number, work?: Promise<unknown>): Promise<void> {
   const over = new AbortController()
-  void Promise.allSettled([work]).then(() => over.abort())
+  const end = (): void => over.abort()
+  work?.then(end, end)
   return sleep(timer, Math.max(0, ms), over.signal)
 }

@@ -45,6 +45,7 @@ export class Checkpoints {
   /** For those. 0 after one wait in vain: a store that refuses only them would use up the time of every step. */
   #patienceMs: number | undefined
   #catchingUp: Promise<void> | undefined
+  #isSendingLate = false
   /** `closing`: only within a step may another begin. */
   #state: 'open' | 'closing' | 'closed' = 'open'
 
@@ -227,12 +228,27 @@ export class Checkpoints {
     return plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options)
   }
 
-  /** In whichever step's turn: a retry must not find a step without the one that it rests on. */
-  async #executeOldest(own: readonly [string, string], options: SendOptions): Promise<Replies['once.checkpoint']> {
-    const [[name, text] = own] = this.#unsent
-    const reply = await this.#execute(name, text, options)
-    this.#unsent.delete(name)
-    return reply
+  /** After an attempt that has failed or was stopped: no result will make up for them. A shutdown waits as for a late result. */
+  #sendLate(): void {
+    const { call, lease, isOnLambda } = this.#claim
+    const { store } = call.plan
+    if (this.#isSendingLate || this.#unsent.size === 0 || !(this.#state === 'closed' || lease.hasEndedEarly)) return
+    const sent = this.#sendInOrder()
+    if (!isOnLambda)
+      noteLateResult(store, atMost(store.runtime.timer, lease.recordLeftMs(this.#claim.startTiming().startedAt), sent))
+  }
+
+  /** A retry must not find a step without the one that it rests on. Never throws. */
+  async #sendInOrder(): Promise<void> {
+    this.#isSendingLate = true
+    for (const [name, text] of this.#unsent) {
+      const delivery = new Delivery(this.#claim, this.#claim.startTiming(), (options) => this.#execute(name, text, options))
+      const bytes = [...this.#unsent.values()].join('').length
+      const reply = await delivery.whileOurs().catch(() => delivery.afterLease('step', bytes))
+      if (!reply || reply.outcome === 'lost' || reply.outcome === 'uncertain') break
+      this.#unsent.delete(name)
+    }
+    this.#isSendingLate = false
   }
 
   /** For a wait. The steps that follow need time too: an attempt that runs out of it is repeated, with all that is not stored. */
@@ -258,15 +274,10 @@ export class Checkpoints {
   /** Resolves to the text that the record has now. `isSentOn`: this is not its last chance, so it may wait for a turn. */
   async #send(name: string, text: string, timing: Timing & { readonly isSentOn?: boolean }): Promise<string> {
     const { lease } = this.#claim
-    let isLate = false
-    const delivery = new Delivery(this.#claim, timing, (options) =>
-      isLate ? this.#executeOldest([name, text], options) : this.#execute(name, text, options),
-    )
+    const delivery = new Delivery(this.#claim, timing, (options) => this.#execute(name, text, options))
     const reply = await delivery.whileAwaited(timing.isSentOn).catch((error) => {
       this.#unsent.set(name, text)
-      // The attempt has failed, so no result will make up for it.
-      isLate = this.#state === 'closed'
-      if (isLate) this.#holdUpShutdown(delivery.afterLease('step', text.length))
+      void this.#claim.over.then(() => this.#sendLate())
       throw error
     })
     this.#unsent.delete(name)
@@ -274,14 +285,6 @@ export class Checkpoints {
     if (reply.outcome === 'lost' || reply.outcome === 'uncertain')
       throw lease.isClosed ? lease.endedError() : lease.lose(reply.outcome)
     return reply.outcome === 'exists' ? reply.value : text
-  }
-
-  /** As a late result does: while its lease lasts. */
-  #holdUpShutdown(sent: Promise<unknown>): void {
-    const { call, lease, isOnLambda } = this.#claim
-    const { store } = call.plan
-    if (!isOnLambda)
-      noteLateResult(store, atMost(store.runtime.timer, lease.recordLeftMs(this.#claim.startTiming().startedAt), sent))
   }
 
   async #decode(text: string): Promise<unknown> {

@@ -1,6 +1,6 @@
 import type { SendOptions } from '../records/command.ts'
 import type { ClockReading } from '../records/time.ts'
-import { type Runtime, sleep } from '../runtime.ts'
+import { atMost, type Runtime } from '../runtime.ts'
 import { readClock } from './server-clock.ts'
 
 /** Those in front have sent their requests in vain by then: the store is away. */
@@ -58,9 +58,7 @@ export class Call {
   /** Waits for `ms`, or until `work` has ended. */
   async wait(ms: number, work?: Promise<unknown>): Promise<void> {
     const dueMs = this.at.monotonic + ms
-    const over = new AbortController()
-    void work?.finally(() => over.abort())
-    await sleep(this.runtime.timer, ms, over.signal)
+    await atMost(this.runtime.timer, ms, work)
     this.excuseDelay(dueMs)
   }
 

@@ -134,3 +134,45 @@ test.each([0, 5000, 10_000])(
     expect(execute.mock.calls).toMatchObject(steps.map((name) => [{ name }, {}]))
   },
 )
+
+/** A store that is 70 ms away, and gone from the first second for `outageMs`. */
+function farWithOutage(outageMs: number) {
+  const world = new World()
+  const runtime = world.client()
+  const memory = memoryStore({ runtime })
+  const execute = memory.execute.bind(memory)
+  vi.spyOn(memory, 'execute').mockImplementation((...sent) => sleep(runtime.timer, 70).then(() => execute(...sent)))
+  const store = faultyStore(memory, { runtime })
+  runtime.timer.after(1000, () => store.wire.cut('drop-request'))
+  runtime.timer.after(1000 + outageMs, () => store.wire.heal())
+  const options = { store, operation: 'pay', onEvent: () => undefined }
+  const charge = () => sleep(runtime.timer, 1000).then(() => 'first')
+  const retry = (key: number) => withIdempotency({ ...options, key }, ({ checkpoint }) => checkpoint('charge', () => 'second'))
+  return { world, options, charge, retry }
+}
+
+test('I11 the late steps of many attempts go side by side, and arrive within their leases', async () => {
+  const { world, options, charge, retry } = farWithOutage(50_000)
+  const keys = Array.from({ length: 200 }, (_, key) => key)
+  const failed = Promise.allSettled(
+    keys.map((key) =>
+      withIdempotency({ ...options, key }, async ({ checkpoint }) => {
+        await checkpoint('charge', charge)
+        throw new Error('the mail is down')
+      }),
+    ),
+  )
+  await world.advance(62_000)
+  await failed
+  expect(new Set(await world.run(Promise.all(keys.map(retry))))).toEqual(new Set(['first']))
+})
+
+test('I11 a step that an outage has missed is sent when the attempt runs out of time, though its function hangs', async () => {
+  const { world, options, charge, retry } = farWithOutage(28_000)
+  void withIdempotency({ ...options, key: 1, timeoutMs: 45_000 }, async ({ checkpoint }) => {
+    await checkpoint('charge', charge)
+    await new Promise(() => undefined)
+  })
+  await world.advance(2 * MINUTE)
+  expect(await world.run(retry(1))).toBe('first')
+})
