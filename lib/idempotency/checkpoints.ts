@@ -242,9 +242,12 @@ export class Checkpoints {
   async #sendInOrder(): Promise<void> {
     this.#isSendingLate = true
     for (const [name, text] of this.#unsent) {
-      const delivery = new Delivery(this.#claim, this.#claim.startTiming(), (options) => this.#execute(name, text, options))
+      const timing = { ...this.#claim.startTiming(), patienceMs: 0 }
+      const delivery = new Delivery(this.#claim, timing, (options) => this.#execute(name, text, options))
       const bytes = [...this.#unsent.values()].join('').length
-      const reply = await delivery.whileOurs().catch(() => delivery.afterLease('step', bytes))
+      // Large ones would fill the line, and results would miss their leases: they get one try, and then their own queue.
+      const sent = isLargeStep(text) ? delivery.whileAwaited() : delivery.whileOurs()
+      const reply = await sent.catch(() => delivery.afterLease('step', bytes))
       if (!reply || reply.outcome === 'lost' || reply.outcome === 'uncertain') break
       this.#unsent.delete(name)
     }

@@ -298,7 +298,7 @@ export interface ReleasedAll {
 /**
  * Releases every lock that this process holds through `store`, each whatever happens to another. Never throws. For a
  * process that shuts down: the signals of the handles abort with `released`. It does not wait for the code under them: let that
- * end first. Except on Lambda, it waits for results that are late (`completion-failed`), until they have arrived or their leases have ended.
+ * end first. Except on Lambda, it waits for late results (`completion-failed`) and steps, until they have arrived or their leases have ended.
  *
  * @example
  * // `drain` waits for your handlers. `server.close` does not, if their clients have hung up.

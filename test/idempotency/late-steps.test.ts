@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { expect, test, vi } from 'vitest'
 import { inOvertime } from '../../lib/idempotency/overtime.ts'
 import { AlonceError, releaseAll, withIdempotency } from '../../lib/index.ts'
@@ -175,4 +176,20 @@ test('I11 a step that an outage has missed is sent when the attempt runs out of 
   })
   await world.advance(2 * MINUTE)
   expect(await world.run(retry(1))).toBe('first')
+})
+
+test('I11 large late steps go one at a time, and leave the line to results', async () => {
+  const { world, options, charge } = farWithOutage(5 * MINUTE)
+  const large = () => charge().then(() => randomBytes(20_000).toString('hex'))
+  const failed = Array.from({ length: 20 }, (_, key) =>
+    withIdempotency({ ...options, key }, async ({ checkpoint }) => {
+      await checkpoint('charge', large)
+      throw new Error('the mail is down')
+    }),
+  )
+  await world.run(Promise.allSettled(failed))
+  await world.advance(10_000)
+  const execute = vi.spyOn(options.store, 'execute')
+  await world.advance(10_000)
+  expect(execute.mock.calls.length).toBeOneOf([1, 2])
 })
