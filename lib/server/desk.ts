@@ -1,3 +1,4 @@
+import type { GroupRecord } from '../raft/group/record.ts'
 import { sleep, systemClock, systemRuntime } from '../runtime.ts'
 import type { ServerHello } from '../stores/raft/protocol.ts'
 import { type Ask, Connections } from './connections.ts'
@@ -29,7 +30,7 @@ export class Desk {
   constructor(member: Member, surroundings: Surroundings) {
     this.member = member
     this.#surroundings = surroundings
-    this.#revision = member.node.group.revision
+    this.#revision = this.#group.revision
     this.connections = new Connections(this.#ask, () => this.#noticePause())
     this.forwarder = new Forwarder(member.node, surroundings.transport, this.#ask)
   }
@@ -46,14 +47,20 @@ export class Desk {
     })
   }
 
+  /** The node's own record is of long ago while it replays its log, and a removed member's address may be another's by now. */
+  get #group(): GroupRecord {
+    return this.#surroundings.transport.group ?? this.member.node.group
+  }
+
   hello(): ServerHello {
-    const { id, group } = this.member.node
+    const group = this.#group
     const members = group.members.map(({ address }) => address)
     return {
       clusterId: group.clusterId,
-      memberId: id,
+      memberId: this.member.node.id,
       members,
       restoredAtMs: this.member.machine.grantsFromMs && group.foundedAtMs,
+      restoredFrom: group.restoredFrom,
     }
   }
 
@@ -68,7 +75,7 @@ export class Desk {
   /** Several times a second. @returns for how long the process stood still before the last time: by now it knows who leads */
   look(): number {
     const pausedMs = this.#pausedMs
-    const { revision } = this.member.node.group
+    const { revision } = this.#group
     this.#pausedMs = 0
     this.#noticePause()
     this.forwarder.follow()

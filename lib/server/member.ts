@@ -6,7 +6,7 @@ import { nodeSettings } from '../raft/node/options.ts'
 import { systemLoop, systemRuntime } from '../runtime.ts'
 import { folderError } from './mistakes.ts'
 import type { ServerSettings } from './options.ts'
-import { refuseWrongFolder } from './peers/survey.ts'
+import { checkFolder } from './peers/survey.ts'
 import type { Transport } from './peers/transport.ts'
 
 export interface OpenFolder {
@@ -34,10 +34,10 @@ export async function openFolder(
   try {
     const disk = await nodeDisk(data)
     lock = await lockFolder(data)
-    if (transport) await refuseWrongFolder(disk, transport, { data, address: options.address })
+    const heardOf = transport && (await checkFolder(disk, transport, { data, address: options.address }))
     const raft = { electionTicks: Math.ceil(electionTimeoutMs / nodeSettings({}).tickMs) }
     const ports = { ...OFFLINE, disk, ...(transport && { network: transport, peers: transport }) }
-    const node = await openMember({ ...options, ...ports, name, defaultName: hostname(), raft })
+    const node = await openMember({ ...options, ...ports, name, defaultName: hostname(), raft, heardOf })
     return { node, close: () => node.stop().finally(() => lock?.release()) }
   } catch (error) {
     await lock?.release()

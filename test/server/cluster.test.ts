@@ -149,6 +149,20 @@ describe('each mistake has its sentence', () => {
     expect(await pay(store, 'second')).toBe('first')
   })
 
+  test('R19 a member that has missed a removal leaves the server alone that has that address now', async () => {
+    const [a, b, c] = await leaderFirst((await three()).members)
+    const d = await member({ name: 'd', flags: ['--join', a.address] })
+    await expect.poll(() => votersAt(a)).toBe('(d) a b c')
+    await killed(c.running)
+    const replace = ['members', 'replace', b.name, '--by', d.address, '--store', `raft://${a.address}`, '--yes']
+    expect(await alonce(replace)).toMatchObject({ status: 0 })
+    await b.running.ended()
+    const other = await member({ name: 'other', address: b.address })
+    expect(await pay(patientStore(other.address), 'first')).toBe('first')
+    await (await member(c)).running.prints(/ leads\./)
+    expect(await statusOf(other)).toMatchObject({ status: 'ready' })
+  })
+
   test('the majority is lost: recover goes on with one folder, and clients follow', async () => {
     const { members, store } = await three()
     const [a, b, c] = members

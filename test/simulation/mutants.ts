@@ -151,8 +151,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'does not flush a vote that comes without entries',
     file: 'raft/node/log-writer.ts',
-    find: 'if (!works.some(({ mustSync }) => mustSync)) {',
-    replace: 'if (works.every(({ entries }) => entries.length === 0)) {',
+    find: '!works.some(({ mustSync }) => mustSync)',
+    replace: 'works.every(({ entries }) => entries.length === 0)',
   },
   {
     name: 'joins writes without removing the entries that they replace',

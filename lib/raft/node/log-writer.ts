@@ -1,5 +1,5 @@
 import type { Snapshot } from '../core/configuration.ts'
-import { dataBytesOf, type Entry, type HardState, type LogIndex } from '../core/entry.ts'
+import { dataBytesOf, type Entry, type HardState, isConfChange, type LogIndex } from '../core/entry.ts'
 import type { MsgStorageAppend } from '../core/messages.ts'
 import { isLogFailure, type Shortage } from '../log/failure.ts'
 import type { RaftLog } from '../log/log.ts'
@@ -38,6 +38,8 @@ export class LogWriter {
   #stalledTicks = 0
   /** A new commit index alone needs no write of its own. It is written with the next one. */
   #deferred: HardState | undefined
+  /** A change of members whose commit is not written yet. That can't wait: after a restart the member must know who has left. */
+  #changeAt: LogIndex | undefined
 
   constructor(ports: LogWriterPorts) {
     this.#ports = ports
@@ -136,12 +138,19 @@ export class LogWriter {
       this.#deferred = undefined
       return
     }
-    if (!works.some(({ mustSync }) => mustSync)) {
+    if (!works.some(({ mustSync }) => mustSync) && !this.#commitsChange(hardState)) {
       this.#deferred = hardState
       return
     }
-    await this.#ports.log.append({ entries: joined(works), hardState })
+    const entries = joined(works)
+    await this.#ports.log.append({ entries, hardState })
+    this.#changeAt = entries.findLast(isConfChange)?.index ?? this.#changeAt
+    if (this.#commitsChange(hardState)) this.#changeAt = undefined
     this.#deferred = undefined
+  }
+
+  #commitsChange(hardState: HardState | undefined): boolean {
+    return hardState !== undefined && this.#changeAt !== undefined && hardState.commit >= this.#changeAt
   }
 }
 

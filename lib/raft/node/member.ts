@@ -1,12 +1,13 @@
-import type { MemberId } from '../core/entry.ts'
+import { after, isConfChange, type MemberId } from '../core/entry.ts'
+import { decodeConfChange } from '../core/membership-change.ts'
 import { firstStart } from '../group/first-start.ts'
 import { claimFolder } from '../group/folder.ts'
 import { type Seat, writeIdentity } from '../group/identity-file.ts'
 import { addressesOf, type Hello, type Peers } from '../group/peers.ts'
-import { foundingRecord, randomId } from '../group/record.ts'
+import { afterChange, foundingRecord, type GroupRecord, newer, randomId } from '../group/record.ts'
 import { Roster } from '../group/roster.ts'
 import { failStop } from '../log/fail-stop.ts'
-import { RaftNode } from './node.ts'
+import { type NodeParts, RaftNode } from './node.ts'
 import { readParts } from './open.ts'
 import { type FoundingState, type NodeOptions, nodeSettings } from './options.ts'
 
@@ -21,6 +22,8 @@ export interface MemberOptions extends Omit<NodeOptions, 'id' | 'group' | 'start
   readonly founding: FoundingState & { readonly timeMs: number; readonly restoredFrom?: string }
   /** Without it the member is alone. */
   readonly peers?: Peers | undefined
+  /** The newest record that other members of the folder's cluster have shown before this start. */
+  readonly heardOf?: GroupRecord | undefined
   /** What a first start is waiting for, whenever that changes. */
   readonly onWaiting?: ((sentence: string) => void) | undefined
   /** Ends the waiting of a first start. */
@@ -57,9 +60,18 @@ export async function openMember(options: MemberOptions): Promise<MemberNode> {
     await parts.log.close()
     throw error
   }
+  const group = [seat.group, options.heardOf ?? seat.group, committedGroup(parts)].reduce(newer)
   const node = new RaftNode({ ...seated, onTick: () => members.tick() }, parts)
-  const members: Roster = new Roster(node, { ...own, group: seat.group }, peers)
+  const members: Roster = new Roster(node, { ...own, group }, peers)
   return Object.assign(node, { name: identity.name, members })
+}
+
+/** What the record will be after the replay. Until then the member would call addresses that may be another server's by now. */
+function committedGroup({ log, state, at, hardState }: NodeParts): GroupRecord {
+  const changes = log.entries(after(at.index), after(log.lastIndex)).filter(isConfChange)
+  return changes
+    .filter(({ index }) => index <= hardState.commit)
+    .reduce((group, { data }) => afterChange(group, decodeConfChange(data)), state.group)
 }
 
 /** A backup is restored by one member; the others join it. */

@@ -3,7 +3,7 @@ import type { IncomingMessage } from 'node:http'
 import { AlonceError } from '../../errors.ts'
 import { type FolderIdentity, IDENTITY_FILE, readIdentity } from '../../raft/group/identity-file.ts'
 import { addressesOf, type Hello } from '../../raft/group/peers.ts'
-import type { GroupRecord } from '../../raft/group/record.ts'
+import { type GroupRecord, newer } from '../../raft/group/record.ts'
 import type { Disk } from '../../raft/log/disk.ts'
 import { endpointAt, get } from '../../stores/raft/endpoint.ts'
 import { otherCluster, superseded, twin } from '../mistakes.ts'
@@ -43,23 +43,29 @@ export async function isGuarded(address: string): Promise<boolean> {
   return (await Promise.all(knocks)).includes(true)
 }
 
-/** Before a folder that has served says a word. @throws AlonceError if it is a copy, or the given members are all of another cluster */
-export async function refuseWrongFolder(
+/**
+ * Before a folder that has served says a word.
+ *
+ * @returns the newest record among the members that run
+ * @throws AlonceError if it is a copy, or the given members are all of another cluster
+ */
+export async function checkFolder(
   disk: Disk,
   transport: Transport,
   own: { readonly data: string; readonly address: string },
-): Promise<void> {
+): Promise<GroupRecord | undefined> {
   const identity = await identityOn(disk)
-  if (!identity?.seat) return
+  if (!identity?.seat) return undefined
   const { name, diskId, seat } = identity
   const { clusterId, members } = seat.group
   const running = await survey(transport, seat.group, own.address)
   const original = running.find((other) => other.diskId === diskId)
   if (original) throw new AlonceError('STORE_UNAVAILABLE', twin(own.data, original))
   for (const other of running) refuseSuccessor(other.address, other, clusterId)
-  if (running.some(({ group }) => group?.clusterId === clusterId)) return
+  const records = running.flatMap(({ group }) => (group?.clusterId === clusterId ? [group] : []))
+  if (records.length > 0) return records.reduce(newer)
   const foreign = running.find(({ group, address }) => group && addressesOf(transport, undefined).includes(address))
-  if (!foreign) return
+  if (!foreign) return undefined
   // A member that has lost its folder may have founded a cluster of its own. Nobody else would tell it.
   const names = running.filter((other) => other.diskId === foreign.diskId).map(({ address }) => address)
   if (!foreign.group?.restoredFrom && members.some((other) => names.includes(other.address) && other.diskId !== diskId))

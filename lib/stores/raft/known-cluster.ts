@@ -45,17 +45,21 @@ export class KnownCluster {
     return isFinal ? answer : { ...answer, cause: new Stranger(answer.cause.message) }
   }
 
-  /** A client follows a cluster that was restored since, and never goes back. */
-  #objection(address: string, { clusterId, members, restoredAtMs }: ServerHello): Stranger | undefined {
-    if (!this.#hasKnownSeveral || restoredAtMs > (this.#known?.restoredAtMs ?? 0)) return undefined
+  #objection(address: string, hello: ServerHello): Stranger | undefined {
+    const { clusterId, members, restoredAtMs } = hello
+    if (!this.#hasKnownSeveral || (this.#known && succeeds(hello, this.#known))) return undefined
     if (this.#known)
       return new Stranger(
         `${address} belongs to cluster ${clusterId}, not to ${this.#known.clusterId}. If that is right, restart this process.`,
       )
-    if (members.length > 1) return undefined
+    if (members.length > 1 || restoredAtMs > 0) return undefined
     return new Stranger(runsAlone(address))
   }
 }
+
+/** A client follows a cluster that was restored since, from its own or from the same one as its own. It never goes back. */
+const succeeds = ({ restoredAtMs, restoredFrom }: ServerHello, known: ServerHello): boolean =>
+  restoredAtMs > known.restoredAtMs && (restoredFrom === known.clusterId || restoredFrom === known.restoredFrom)
 
 export const runsAlone = (address: string): string =>
   `${address} runs alone. Name only one server, or start them as one cluster with --members.`

@@ -24,6 +24,8 @@ export interface ServerHello {
   readonly members: readonly string[]
   /** 0 unless the cluster was founded by a restore. */
   readonly restoredAtMs: number
+  /** The cluster whose backup it began with. */
+  readonly restoredFrom?: string | undefined
 }
 
 export const helloText = (hello: object): string => Buffer.from(JSON.stringify(hello)).toString('base64')

@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import type { Hello } from '../../../lib/raft/group/peers.ts'
+import { Gate } from '../../../lib/raft/group/gate.ts'
+import type { Hello, Peers } from '../../../lib/raft/group/peers.ts'
 import type { GroupRecord } from '../../../lib/raft/group/record.ts'
 import type { PeerMessage } from '../../../lib/raft/node/ports.ts'
 import { ABC, Fleet, JOIN } from './fleet.ts'
@@ -118,4 +119,19 @@ test.each(['a', 'abc'])('all addresses of %s may change at once', async (names) 
   for (const name of names) fleet.start(name, { members, address: `${name}:2` })
   await fleet.run(1000)
   expect(fleet.node('a').group.members.map(({ address }) => address)).toEqual(members)
+})
+
+test.each(['leader', 'follower'])('R19 a %s that restarts alone never names a member that was removed', async (role) => {
+  const fleet = await Fleet.of('abc')
+  const [gone, follower] = followers(fleet)
+  const name = role === 'leader' ? fleet.lead : follower
+  await fleet.outcome(fleet.leader.members.remove(gone))
+  for (const each of 'abc') fleet.kill(each)
+  const named = new Set<string>()
+  const listen: Peers['listen'] = (listener) => {
+    if (listener instanceof Gate) for (const member of listener.hello().group?.members ?? []) named.add(member.name)
+  }
+  fleet.start(name, { peers: { ask: () => Promise.reject(new Error('down')), listen } })
+  await fleet.run(100)
+  expect([...named].join('')).toBe('abc'.replace(gone, ''))
 })

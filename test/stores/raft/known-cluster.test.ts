@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { KnownCluster, Stranger } from '../../../lib/stores/raft/known-cluster.ts'
 import type { ServerHello } from '../../../lib/stores/raft/protocol.ts'
 
@@ -9,4 +9,19 @@ test('a client that has known several members follows no emptied one, though a m
   expect(cluster.meet('a', hello('grown', ['a', 'b', 'c']))).toBeUndefined()
   expect(cluster.meet('b', hello('grown', ['a']))).toBeUndefined()
   expect(cluster.meet('a', hello('empty', ['a']))).toBeInstanceOf(Stranger)
+})
+
+test.each([
+  ['its own cluster', { restoredFrom: 'second' }, true],
+  ['the backup that its own cluster began with', { restoredFrom: 'first' }, true],
+  ['that backup, but earlier', { restoredFrom: 'first', restoredAtMs: 1 }, false],
+  ['another application’s cluster', { restoredFrom: 'other' }, false],
+])('R19 a client meets a cluster that was restored from %s', (_, origin, follows) => {
+  const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  onTestFinished(() => warned.mockRestore())
+  const cluster = new KnownCluster(['a', 'b'])
+  cluster.meet('b', { ...hello('second', ['b', 'c']), restoredAtMs: 2, restoredFrom: 'first' })
+  const met = { ...hello('third', ['a']), restoredAtMs: 3, ...origin }
+  expect(cluster.meet('a', met)).toEqual(follows ? undefined : expect.any(Stranger))
+  expect(cluster.includes(met)).toBe(follows)
 })
