@@ -11,7 +11,7 @@ import { lateResultsOf } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced, type Guard } from './fenced.ts'
-import { noteRelease } from './own-releases.ts'
+import { noteRelease, releasesThrough } from './own-releases.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
 import type { Steps } from './steps.ts'
 
@@ -307,6 +307,7 @@ export interface ReleasedAll {
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
   const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.giveBack()))
   const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
+  await Promise.allSettled(releasesThrough(store))
   await lateResultsOf(store)
   return { released: outcomes.length - failed.length, failed }
 }

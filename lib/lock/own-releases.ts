@@ -1,15 +1,20 @@
 import type { Store } from '../stores/store.ts'
 import type { LockRequest } from './request.ts'
 
-/** The last release of each lock, while it is on its way. */
-const underWay = /* @__PURE__ */ new WeakMap<Store, Map<string, Promise<void>>>()
+/** The releases of each lock, while they are on their way. */
+const underWay = /* @__PURE__ */ new WeakMap<Store, Map<string, Set<Promise<void>>>>()
 
 export function noteRelease({ store, key }: LockRequest, release: Promise<void>): Promise<void> {
-  const releases = underWay.get(store) ?? new Map()
-  const forget = (): unknown => releases.get(key) === release && releases.delete(key)
-  underWay.set(store, releases.set(key, release))
+  const locks = underWay.get(store) ?? new Map()
+  const releases = locks.get(key) ?? new Set()
+  const forget = (): unknown => releases.delete(release) && releases.size === 0 && locks.delete(key)
+  underWay.set(store, locks.set(key, releases.add(release)))
   release.then(forget, forget)
   return release
 }
 
-export const releaseUnderWay = ({ store, key }: LockRequest): Promise<void> | undefined => underWay.get(store)?.get(key)
+export type Releases = readonly Promise<void>[]
+
+export const releasesOf = ({ store, key }: LockRequest): Releases => [...(underWay.get(store)?.get(key) ?? [])]
+
+export const releasesThrough = (store: Store): Releases => [...(underWay.get(store)?.values() ?? [])].flatMap((some) => [...some])

@@ -9,7 +9,7 @@ import { sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { backOffFurther, pauseOf, startBackOff } from './back-off.ts'
 import { isOwnGrant, LeasedLock, type LockGrant, track, untrack } from './lock.ts'
-import { releaseUnderWay } from './own-releases.ts'
+import { type Releases, releasesOf } from './own-releases.ts'
 import { newOwner, QueuePlace } from './queue-place.ts'
 import { RecordReader } from './record-reader.ts'
 import { codeOf, elapsedMs, type LockRequest, monotonic, report } from './request.ts'
@@ -85,9 +85,9 @@ class Contender {
     signal?.throwIfAborted()
     track(store, this)
     try {
-      const release = releaseUnderWay(this.#request)
+      const releases = releasesOf(this.#request)
       let outcome = await this.#try()
-      if (outcome.held && release !== undefined) outcome = await this.#tryAfter(release, outcome.held)
+      if (outcome.held && releases.length > 0) outcome = await this.#tryAfter(releases, outcome.held)
       if (signal?.aborted || (outcome.lock && this.#isStopped)) {
         if (outcome.lock) await outcome.lock[Symbol.asyncDispose]()
         signal?.throwIfAborted()
@@ -128,11 +128,11 @@ class Contender {
     return waits ? this.#wait(held) : first
   }
 
-  /** The try may have overtaken this release of its own process: the caller would skip its work, though nobody does that. */
-  async #tryAfter(release: Promise<void>, held: HeldByOther): Promise<Acquisition> {
+  /** The try may have overtaken these releases of its own process: the caller would skip its work, though nobody does that. */
+  async #tryAfter(releases: Releases, held: HeldByOther): Promise<Acquisition> {
     const { limit, waitMs } = this.#request
     if (this.#place || waitMs >= OWN_RELEASE_MS) return { held }
-    await Promise.race([release.catch(() => undefined), this.#sleep(limit.spareMs(OWN_RELEASE_MS, this.#now()))])
+    await Promise.race([Promise.allSettled(releases), this.#sleep(limit.spareMs(OWN_RELEASE_MS, this.#now()))])
     return this.#isOver() ? { held } : this.#writeBehind(held)
   }
 

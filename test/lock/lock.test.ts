@@ -1,6 +1,14 @@
 import { inspect } from 'node:util'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { type AlonceEvent, acquireLock, isAlonceError, LeaseEndedError, tryAcquireLock } from '../../lib/index.ts'
+import {
+  type AlonceEvent,
+  acquireLock,
+  isAlonceError,
+  LeaseEndedError,
+  releaseAll,
+  type Store,
+  tryAcquireLock,
+} from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { LockRecord } from '../../lib/records/record.ts'
 import { sleep } from '../../lib/runtime.ts'
@@ -67,6 +75,22 @@ describe('a handle', () => {
     void lock.release()
     const next = acquireLock({ store, key: 'k', limit, waitMs, signal: stop.signal }).then(() => 'granted', String)
     expect([await world.run(next), Math.round(client.clock.monotonic() - beganMs)]).toEqual([outcome, tookMs])
+  })
+
+  test.each<[string, (store: Store) => Promise<unknown>]>([
+    ['a try', (store) => Promise.all([1, 2].map(() => acquireLock({ store, key: 'k', limit: 2, waitMs: 0 })))],
+    ['releaseAll', releaseAll],
+  ])('whose release is on its way, and was overtaken by another: %s waits for it', async (_what, next) => {
+    const { world, client, memory: store } = setUp()
+    const permit = { store, key: 'k', limit: 2 }
+    const [slow, quick] = [await acquireLock(permit), await acquireLock(permit)]
+    const execute = store.execute.bind(store)
+    vi.spyOn(store, 'execute').mockImplementationOnce((...sent) => sleep(client.timer, 500).then(() => execute(...sent)))
+    const beganMs = client.clock.monotonic()
+    void slow.release()
+    await quick.release()
+    await world.run(next(store))
+    expect(client.clock.monotonic() - beganMs).toBeCloseTo(500)
   })
 
   test('is released by await using, also when that release fails', async () => {
