@@ -436,10 +436,17 @@ describe('doctor finds what is wrong', () => {
   )
 
   test.skipIf(serverMissing('postgres')).each([
-    ['a narrow column', 'ALTER TABLE $t ALTER body TYPE varchar(400)'],
-    ['a narrow domain', 'CREATE DOMAIN $t_d varchar(400); ALTER TABLE $t ALTER body TYPE $t_d'],
-    ['an index of the body', 'CREATE INDEX ON $t (key) INCLUDE (body)'],
-  ])('PostgreSQL: %s takes a begin, but no result', async (_what, change) => {
+    ['a narrow column', 'ALTER TABLE $t ALTER body TYPE varchar(400)', 'error'],
+    ['a narrow domain', 'CREATE DOMAIN $t_d varchar(400); ALTER TABLE $t ALTER body TYPE $t_d', 'error'],
+    ['an index of the body', 'CREATE INDEX ON $t (key) INCLUDE (body)', 'error'],
+    ['an index of an expression', 'CREATE INDEX ON $t (lower(body))', 'warning'],
+    ['a check', 'ALTER TABLE $t ADD CONSTRAINT "Is short" CHECK (length(body) < 400)', 'warning'],
+    [
+      'a domain with a check',
+      'CREATE DOMAIN $t_d text CHECK (length(VALUE) < 400); ALTER TABLE $t ALTER body TYPE $t_d',
+      'warning',
+    ],
+  ])('PostgreSQL: %s takes a begin, but no result', async (_what, change, severity) => {
     const table = name()
     const client = new pg.Client(serverUrl('postgres'))
     await client.connect()
@@ -447,7 +454,7 @@ describe('doctor finds what is wrong', () => {
     await client.query(`${postgresTable(table)}; ${change.replaceAll('$t', table)}`)
     const url = `${serverUrl('postgres')}?table=${table}`
     const finding = (await wrongWith(url))['postgres.table']
-    expect(finding).toMatchObject({ severity: 'error' })
+    expect(finding).toMatchObject({ severity })
     await client.query(finding?.remedy ?? '')
     expect(await wrongWith(url)).not.toHaveProperty(['postgres.table'])
   })

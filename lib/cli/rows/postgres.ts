@@ -60,6 +60,15 @@ export const CREATE_TABLE = 'Run: alonce table create'
 const OLD_ROWS = 10_000
 const LONG_OPEN_S = 10
 
+/** Whatever else may refuse a body, as the statement that removes it. */
+const STRICTER = `SELECT min(remedy) FROM pg_attribute a, LATERAL (
+  SELECT format('ALTER TABLE %s ALTER body TYPE text', attrelid::regclass) AS remedy FROM pg_type WHERE oid = atttypid AND typtype = 'd'
+  UNION SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', attrelid::regclass, conname) FROM pg_constraint
+    WHERE conrelid = attrelid AND contype = 'c' AND attnum = ANY (conkey)
+  UNION SELECT format('DROP INDEX %s', indexrelid::regclass) FROM pg_index JOIN pg_depend ON objid = indexrelid
+    WHERE indexprs IS NOT NULL AND refobjid = attrelid AND refobjsubid = attnum
+  ) found WHERE attrelid = to_regclass($1) AND attname = 'body'`
+
 const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_recovery()::text AS replica, to_regclass($1)::text AS found,
   current_setting('fsync') AS fsync, current_setting('synchronous_commit') AS commits,
   (SELECT count(*) FROM pg_stat_replication WHERE sync_state IS DISTINCT FROM 'sync')::text AS followers,
@@ -72,6 +81,7 @@ const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_re
   (SELECT min(indexrelid::regclass::text) FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey)
     JOIN pg_class c ON c.oid = indexrelid JOIN pg_am m ON m.oid = relam
     WHERE indrelid = to_regclass($1) AND attname = 'body' AND amname = 'btree') AS index,
+  (${STRICTER}) AS stricter,
   EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
     WHERE i.indrelid = to_regclass($1) AND i.indisunique AND i.indnkeyatts = 1 AND a.attname = 'key')::text AS keyed`
 
@@ -141,7 +151,7 @@ function replicaFindings({ replica, commits, followers, connected, standbys, see
   return [{ check, severity: 'warning', found: `there are ${which}: a failover to one forgets the last commits`, remedy }]
 }
 
-function tableFinding({ found, persistence, keyed, narrow, index }: Answer, table: string): Finding {
+function tableFinding({ found, persistence, keyed, narrow, index, stricter }: Answer, table: string): Finding {
   const check = 'postgres.table'
   if (persistence === 'u')
     return {
@@ -170,6 +180,13 @@ function tableFinding({ found, persistence, keyed, narrow, index }: Answer, tabl
       severity: 'error',
       found: `an index holds the column body of ${table}: a long result is lost, and its operation runs again`,
       remedy: `DROP INDEX ${printable(index)}`,
+    }
+  if (stricter)
+    return {
+      check,
+      severity: 'warning',
+      found: `a domain, a check or an index judges the column body of ${table}: if it refuses a result, the operation runs again`,
+      remedy: printable(stricter),
     }
   if (found !== null) return { check, severity: 'ok', found: `the table ${table} is there` }
   return { check, severity: 'error', found: `there is no table ${table}`, remedy: CREATE_TABLE }
