@@ -136,3 +136,12 @@ test('the example in Python keeps its result through a balancer’s error pages,
   )
   expect(failures).toEqual([])
 })
+
+test('the example in Python sends its result though no lease is renewed, as after alonce recover', async () => {
+  const { address } = await embedded()
+  const front = await balancer((asked, response) => {
+    if (!asked.url?.endsWith('/extend')) return passOn(asked, response, address)
+    response.writeHead(503).end('{"status":"unavailable"}')
+  })
+  expect(await outputOf(hurried(exampleIn('python')), 'python3', front)).toMatch(/^charged\n(.*1250 cents.*\n){2}$/)
+})
