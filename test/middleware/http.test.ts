@@ -282,10 +282,10 @@ describe('Lambda', () => {
     expect(await handler(httpEvent(sent), context)).toEqual({ statusCode: 200 })
   })
 
-  test('a custom fingerprint gets the event and the bytes of its body', async () => {
+  test('a custom fingerprint gets the event and the bytes of its body, in a buffer of their own', async () => {
     const seen: unknown[] = []
     const fingerprint = (event: APIGatewayProxyEventV2, body: Uint8Array) => {
-      seen.push(event.rawPath, Buffer.from(body).toString())
+      seen.push(event.rawPath, Buffer.from(body.buffer).toString())
       return 'always the same'
     }
     const handler = httpIdempotency(async (_event: APIGatewayProxyEventV2) => ({ statusCode: 200 }), {

@@ -222,7 +222,8 @@ function requestOf(event: unknown): HttpRequest {
     query: form === 'http' && typeof given.rawQueryString === 'string' ? parsedQuery(given.rawQueryString) : queryOf(given),
     // When it is asked for: a parser may have made something of it that can't be compared, and few requests need to be.
     get body() {
-      return bodyOf(given)
+      // A copy: `buffer` would else be Node's pool, with the bytes of other requests.
+      return Buffer.from(new Uint8Array(bodyOf(given)).buffer)
     },
     header: (name) => headerOf(given, name.toLowerCase()),
   }
