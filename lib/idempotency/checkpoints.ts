@@ -69,7 +69,13 @@ export class Checkpoints {
   }
 
   /** See `Operation.checkpoint`. */
-  async take<T>(name: string, fn: () => T): Promise<Awaited<T>> {
+  take<T>(name: string, fn: () => T): Promise<Awaited<T>> {
+    // That a step has run too late to be stored is news only for code that goes on after it. It must not end the process.
+    const taken: Promise<Awaited<T>> = this.#take(name, fn, () => taken.catch(() => undefined))
+    return taken
+  }
+
+  async #take<T>(name: string, fn: () => T, onRun: () => unknown): Promise<Awaited<T>> {
     checkedName(name, 'checkpoint')
     checkOnce(fn, 'checkpoint')
     const { lease, owner, over } = this.#claim
@@ -100,7 +106,7 @@ export class Checkpoints {
     this.#underWay.add(step)
     underLock?.add(owner, id, Promise.race([over, ended]))
     keepOpenForStep(owner, step)
-    resolve(surrounding.run([...outer, id], () => this.#run(name, fn)))
+    resolve(surrounding.run([...outer, id], () => this.#run(name, fn, onRun)))
     return run
   }
 
@@ -148,7 +154,7 @@ export class Checkpoints {
     return Object.fromEntries(await Promise.all(entries))
   }
 
-  async #run<T>(name: string, fn: () => T): Promise<Awaited<T>> {
+  async #run<T>(name: string, fn: () => T, onRun: () => unknown): Promise<Awaited<T>> {
     const value = await resultOf(fn).catch(async (error) => {
       if (this.#claim.call.plan.hold) {
         const policy = this.#claim.policyFor(error)
@@ -157,6 +163,7 @@ export class Checkpoints {
       } else if (hasRun(error)) await this.#saveInstead(name, NO_OUTCOME)
       throw error
     })
+    onRun()
     this.failedForGood.delete(name)
     const kept = await this.#save(name, value)
     // The store answers again. An event has told of them, and the next step tries once more.

@@ -184,7 +184,9 @@ export class Delivery<R> {
   /** An owner may complete while nobody has taken over (V7), and in an outage nobody can. `undefined`: it is given up. */
   afterLease(kind: Overdue<R>['kind'], bytes: number): Promise<R | undefined> {
     const { lease, call } = this.#claim
-    const isOver = (): boolean => !this.#mayPass() || lease.recordLeftMs(this.#now()) < -OVERTIME_MS
+    // By our own clock too: the time of a recovered cluster leaps.
+    const isOver = (now = this.#now()): boolean =>
+      !this.#mayPass() || Math.min(-lease.recordLeftMs(now), now.monotonic - this.#timing.startedAt.monotonic) > OVERTIME_MS
     return inOvertime(call.plan.store, { kind, bytes, isOver, send: () => this.#sendOnce(this.#now()) })
   }
 

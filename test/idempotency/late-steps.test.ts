@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { expect, test, vi } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { inOvertime } from '../../lib/idempotency/overtime.ts'
 import { AlonceError, releaseAll, withIdempotency } from '../../lib/index.ts'
 import { sleep } from '../../lib/runtime.ts'
@@ -30,7 +30,7 @@ async function failInOutage({ chargeMs, timeoutMs }: { chargeMs: number; timeout
         return checkpoint('charge', () => 'second')
       }),
     )
-  return { world, runtime, wire: store.wire, memory, retry }
+  return { world, runtime, store, wire: store.wire, memory, retry }
 }
 
 test.each([
@@ -100,7 +100,7 @@ test('I11 such a step is given up after a lasting error', async () => {
   expect(await retry()).toBe('second')
 })
 
-test('I11 such steps keep 64 MB at most, and take neither room nor turns from results', async () => {
+test('I11 after their leases such steps keep 64 MB at most, and take neither room nor turns from results', async () => {
   const world = new World()
   const store = memoryStore({ runtime: world.client() })
   const small = { bytes: 1_000_000, isOver: () => false, send: async () => 'sent' }
@@ -192,4 +192,33 @@ test('I11 large late steps go one at a time, and leave the line to results', asy
   const execute = vi.spyOn(options.store, 'execute')
   await world.advance(10_000)
   expect(execute.mock.calls.length).toBeOneOf([1, 2])
+})
+
+test('I11 such a step is not given up because the store’s time leaps, as after alonce recover', async () => {
+  const { world, wire, store, retry } = await failInOutage({ chargeMs: 100 })
+  const laterMs = world.now + 60 * MINUTE
+  vi.spyOn(store, 'now').mockReturnValue({ earliest: laterMs, latest: laterMs })
+  await world.advance(MINUTE)
+  wire.heal()
+  await world.advance(10_000)
+  expect(await retry()).toBe('first')
+})
+
+test.each([
+  ['does not end the process by succeeding', () => 'sent', 0],
+  ['does not hide its own failure', () => Promise.reject(new Error('the mail is down')), 1],
+])('a step that nobody awaits, and that outlasts its operation, %s', async (_what, mail, rejections) => {
+  const world = new World()
+  const runtime = world.client()
+  const unhandled = vi.fn()
+  process.on('unhandledRejection', unhandled)
+  onTestFinished(() => void process.off('unhandledRejection', unhandled))
+  let step: Promise<unknown> | undefined
+  await withIdempotency({ store: memoryStore({ runtime }), operation: 'order', key: 1 }, ({ checkpoint }) => {
+    step = checkpoint('mail', () => sleep(runtime.timer, 100).then(mail))
+  })
+  await world.advance(200)
+  await new Promise(setImmediate)
+  expect(unhandled).toHaveBeenCalledTimes(rejections)
+  await expect(step).rejects.toThrow()
 })
