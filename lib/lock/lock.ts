@@ -7,7 +7,7 @@ import { startTiming } from '../lease/timing.ts'
 import type { Hint } from '../records/command.ts'
 import type { Fence, Holder } from '../records/record.ts'
 import { atMost, sleep } from '../runtime.ts'
-import { lateResultsOf } from '../stores/late-results.ts'
+import { lateResultsOf, registered } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced, type Guard } from './fenced.ts'
@@ -275,13 +275,10 @@ interface Releasable {
  * set as long as its store, so nothing of an invocation outlives it here. Registered, so that two copies of this package in one
  * process see the same locks.
  */
-const HELD = Symbol.for('alonce.held')
-
 function heldThrough(store: Store): Set<Releasable> {
-  const registry = globalThis as { [HELD]?: WeakMap<Store, Set<Releasable>> }
-  registry[HELD] ??= new WeakMap()
-  const held = registry[HELD].get(store) ?? new Set()
-  registry[HELD].set(store, held)
+  const all = registered<Set<Releasable>>('alonce.held')
+  const held = all.get(store) ?? new Set()
+  all.set(store, held)
   return held
 }
 
@@ -290,6 +287,7 @@ export const track = (store: Store, lock: Releasable): unknown => heldThrough(st
 export const untrack = (store: Store, lock: Releasable): unknown => heldThrough(store).delete(lock)
 
 export interface ReleasedAll {
+  /** With those whose release was on its way already. */
   readonly released: number
   /** Why the others could not be released; each ends with its lease. */
   readonly failed: readonly unknown[]
@@ -305,9 +303,11 @@ export interface ReleasedAll {
  * process.on('SIGTERM', () => drain().then(() => releaseAll(store)).then(() => process.exit()))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
-  const outcomes = await Promise.allSettled([...heldThrough(store)].map((lock) => lock.giveBack()))
+  const outcomes = await Promise.allSettled([
+    ...releasesThrough(store),
+    ...[...heldThrough(store)].map((lock) => lock.giveBack()),
+  ])
   const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
-  await Promise.allSettled(releasesThrough(store))
   await lateResultsOf(store)
   return { released: outcomes.length - failed.length, failed }
 }
@@ -319,7 +319,7 @@ interface Holding extends Run {
   outer: Holding | undefined
 }
 
-/** Registered, as `HELD` is. */
+/** Registered, as the live handles are. */
 const HOLDING = Symbol.for('alonce.locks')
 
 function holding(): AsyncLocalStorage<Holding> {

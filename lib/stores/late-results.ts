@@ -1,7 +1,7 @@
 import type { Store } from './store.ts'
 
-/** Registered, so that two copies of this package in one process see the same results. */
-function registered<T>(name: string): WeakMap<Store, T> {
+/** Registered, so that two copies of this package in one process see the same. */
+export function registered<T>(name: string): WeakMap<Store, T> {
   const registry = globalThis as { [name: symbol]: WeakMap<Store, T> | undefined }
   const key = Symbol.for(name)
   registry[key] ??= new WeakMap()

@@ -361,6 +361,16 @@ test('I54 L21 releaseAll of a second copy of the package releases the locks of t
   expect(lock.remainingMs()).toBe(0)
 })
 
+test('I54 L21 it also waits for a release of the first, and tells its failure', async () => {
+  const { world, store, wire, onEvent } = setUp()
+  vi.resetModules()
+  const copy = await import('../../lib/index.ts')
+  const lock = await acquireLock({ store, key: 'a', onEvent })
+  wire.cut('drop-request')
+  lock[Symbol.dispose]()
+  expect(await world.run(copy.releaseAll(store))).toMatchObject({ released: 0, failed: [{ code: 'STORE_UNAVAILABLE' }] })
+})
+
 test('a handle that is held elsewhere costs one request, and is told with its holder', async () => {
   const { store, wire, events, onEvent } = setUp()
   await acquireLock({ store, key: 'k', leaseMs: 9000, label: 'host-a' })
