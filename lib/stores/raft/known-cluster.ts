@@ -30,7 +30,9 @@ export class KnownCluster {
     if (stranger) return stranger
     if (this.#known && !this.includes(hello)) warn(address, this.#known, hello)
     this.#known = hello
-    this.addresses = [...new Set([...this.#given, ...(hello.members.length > 1 ? hello.members : [])])]
+    // A single server need not know how clients reach it, unless it was once one of several.
+    const told = hello.members.filter((member) => hello.members.length > 1 || this.addresses.includes(member))
+    this.addresses = [...new Set([...this.#given, ...told])]
     this.#hasKnownSeveral ||= this.addresses.length > 1
     return undefined
   }

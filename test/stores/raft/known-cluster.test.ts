@@ -25,3 +25,12 @@ test.each([
   expect(cluster.meet('a', met)).toEqual(follows ? undefined : expect.any(Stranger))
   expect(cluster.includes(met)).toBe(follows)
 })
+
+test('a client keeps the address that its single server has moved to, but takes none that a single server only tells', () => {
+  const cluster = new KnownCluster(['proxy'])
+  cluster.meet('proxy', hello('moved', ['a']))
+  expect(cluster.addresses).toEqual(['proxy'])
+  cluster.meet('proxy', hello('moved', ['a', 'd']))
+  cluster.meet('proxy', hello('moved', ['d']))
+  expect(cluster.addresses).toEqual(['proxy', 'd'])
+})
