@@ -108,17 +108,6 @@ test('those who join at once in one process take turns: one request each', async
   expect(sent).toEqual(replies.map(() => 'swap'))
 })
 
-test('they keep their turns while the line moves, though the database is far away', async () => {
-  const { world, store, sent } = await setUp((real) => ({
-    swap: (...given) => sleep(far.timer, 70).then(() => real.swap(...given)),
-  }))
-  const far = world.client()
-  const owners = Array.from({ length: 15 }, (_, index) => `${index}`)
-  await world.run(Promise.all(owners.map((owner) => store.execute(acquire(owner, { share: { weight: 1 } })))))
-  await world.run(Promise.all(owners.map((owner) => store.execute({ type: 'lock.release', key, owner }))))
-  expect(sent).toEqual(Array(30).fill('swap'))
-})
-
 test('acquire, renew and release cost one request each, and so does a refusal', async () => {
   const { world, store, sent } = await setUp()
   const held = await world.run(store.execute(acquire('A')))

@@ -7,6 +7,7 @@ import type { ServerClock } from '../server-clock.ts'
 import type { Activity } from './activity.ts'
 import { type Backlog, type Entry, PROBE_MS, type Rank, type Request } from './backlog.ts'
 import { LARGE_BODY, MIN_CHARS_PER_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
+import { MAX_TURN_MS } from './turns.ts'
 
 export interface Connection {
   readonly rows: Rows
@@ -76,13 +77,9 @@ export class RowsCall {
     this.#firstSentAtMs = options.firstSentAtMs
   }
 
-  get remainingMs(): number {
-    return this.#call.remainingMs
-  }
-
-  /** It has waited for its turn at the row. For longer than `dueMs`, the process stood still. */
-  goOn(dueMs: number): this {
-    if (dueMs > 0) this.#call.excuseDelay(this.#call.at.monotonic + dueMs)
+  /** It has waited for its turn at the row. For longer than that takes, the process stood still. */
+  goOn(): this {
+    this.#call.excuseDelay(this.#call.at.monotonic + MAX_TURN_MS)
     return this
   }
 

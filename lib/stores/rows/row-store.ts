@@ -147,12 +147,10 @@ class RowStore implements Store {
   execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
     const call = new RowsCall(this.#connection, options, command.key)
     call.rank = rankOf(command)
-    // Renewals and results can't wait: their leases are running.
-    const canWait = command.type === 'lock.acquire' || command.type === 'lock.release'
     const run = (): Promise<Reply> =>
       this.#yielding(
         call,
-        this.#turns.take(command.key, canWait ? call.remainingMs / 2 : 0, (dueMs) => this.#run(command, call.goOn(dueMs))),
+        this.#turns.take(command.key, (hasWaited) => this.#run(command, hasWaited ? call.goOn() : call)),
       )
     if (command.type === 'once.checkpoint') return this.#steps.take(call, command, run) as Promise<ReplyTo<C>>
     // What has begun goes first: its lease is running.
@@ -182,7 +180,6 @@ class RowStore implements Store {
           if (answer.applied === true) {
             this.#seen.remember(command, joint.record)
             this.#steps.written(joint)
-            this.#turns.noteWrite(key)
             if (OPENING.has(command.type)) this.#purgeSeldom()
             return reply
           }
