@@ -308,6 +308,8 @@ export async function releaseAll(store: Store): Promise<ReleasedAll> {
     ...[...heldThrough(store)].map((lock) => lock.giveBack()),
   ])
   const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
+  // A signal's listener calls this before its release is on the way.
+  await Promise.allSettled(releasesThrough(store))
   await lateResultsOf(store)
   return { released: outcomes.length - failed.length, failed }
 }

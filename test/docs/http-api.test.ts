@@ -131,7 +131,7 @@ test('the example in Python keeps its result through a balancer’s error pages,
     if (failure) return void response.writeHead(failure).end(failure === 404 ? '{"status":"error"}' : '<html>')
     passOn(asked, response, address)
   })
-  expect(await outputOf(hurried(exampleIn('python')).replace('most=8', 'most=2'), 'python3', front)).toBe(
+  expect(await outputOf(hurried(exampleIn('python')).replace('+ 1, 8', '+ 1, 2'), 'python3', front)).toBe(
     "charged\n{'receipt': '1250 cents'}\n{'receipt': '1250 cents'}\n",
   )
   expect(failures).toEqual([])
@@ -144,4 +144,17 @@ test('the example in Python sends its result though no lease is renewed, as afte
     response.writeHead(503).end('{"status":"unavailable"}')
   })
   expect(await outputOf(hurried(exampleIn('python')), 'python3', front)).toMatch(/^charged\n(.*1250 cents.*\n){2}$/)
+})
+
+test('the example in Python is soon back at a renewal that has failed: a result that hangs would use up the lease', async () => {
+  const { address } = await embedded()
+  let paths = ''
+  let failures = 12
+  const front = await balancer((asked, response) => {
+    if (asked.url?.endsWith('/begin') || failures-- <= 0) return passOn(asked, response, address)
+    paths += ` ${asked.url?.split('/').at(-1)}`
+    response.writeHead(502).end()
+  })
+  await outputOf(hurried(exampleIn('python')), 'python3', front)
+  expect(paths).toMatch(/^( extend)+ complete extend/)
 })

@@ -371,6 +371,16 @@ test('I54 L21 it also waits for a release of the first, and tells its failure', 
   expect(await world.run(copy.releaseAll(store))).toMatchObject({ released: 0, failed: [{ code: 'STORE_UNAVAILABLE' }] })
 })
 
+test('L21 releaseAll waits for a release also if the abort of its signal calls it', async () => {
+  const { world, client, memory: store } = setUp()
+  const lock = await acquireLock({ store, key: 'a' })
+  const execute = store.execute.bind(store)
+  vi.spyOn(store, 'execute').mockImplementationOnce((...sent) => sleep(client.timer, 500).then(() => execute(...sent)))
+  const shutdown = new Promise((resolve) => lock.signal.addEventListener('abort', () => resolve(releaseAll(store))))
+  void lock.release()
+  expect(await world.run(shutdown.then(() => store.read(lockKey('a'))))).toMatchObject({ holder: undefined })
+})
+
 test('a handle that is held elsewhere costs one request, and is told with its holder', async () => {
   const { store, wire, events, onEvent } = setUp()
   await acquireLock({ store, key: 'k', leaseMs: 9000, label: 'host-a' })
