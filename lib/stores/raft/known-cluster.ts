@@ -31,7 +31,7 @@ export class KnownCluster {
     if (this.#known && !this.includes(hello)) warn(address, this.#known, hello)
     this.#known = hello
     // A single server need not know how clients reach it, unless it was once one of several.
-    const told = hello.members.filter((member) => hello.members.length > 1 || this.addresses.includes(member))
+    const told = hello.members.length > 1 || this.#hasKnownSeveral ? hello.members : []
     this.addresses = [...new Set([...this.#given, ...told])]
     this.#hasKnownSeveral ||= this.addresses.length > 1
     return undefined

@@ -31,6 +31,8 @@ test('a client keeps the address that its single server has moved to, but takes 
   cluster.meet('proxy', hello('moved', ['a']))
   expect(cluster.addresses).toEqual(['proxy'])
   cluster.meet('proxy', hello('moved', ['a', 'd']))
-  cluster.meet('proxy', hello('moved', ['d']))
+  // As a recovered member does, until it has recorded its address.
+  cluster.meet('d', hello('moved', ['default']))
+  cluster.meet('d', hello('moved', ['d']))
   expect(cluster.addresses).toEqual(['proxy', 'd'])
 })
