@@ -140,7 +140,7 @@ export class Attempt {
     if (this.claim.lease.end || policy === 'hold') this.isInDoubt = true
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
-    const transacted = await this.#afterTransaction()
+    const transacted = await this.afterTransaction()
     const isFailure = policy === 'retry' || policy === 'hold'
     if (transacted) {
       if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : this.#successorsOutcome())
@@ -206,7 +206,7 @@ export class Attempt {
   async #fail(error: unknown): Promise<void> {
     const policy = this.claim.policyFor(error)
     if (policy === 'hold') this.isInDoubt = true
-    const transacted = await this.#afterTransaction()
+    const transacted = await this.afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
     if (isOpen && policy === 'store') await this.#storeError(error)
@@ -237,7 +237,7 @@ export class Attempt {
   }
 
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */
-  async #afterTransaction(): Promise<TransactionOutcome | undefined> {
+  async afterTransaction(): Promise<TransactionOutcome | undefined> {
     if (this.#transaction !== undefined) await this.#transaction.catch(() => undefined)
     if (this.#transacted) this.claim.lease.finish('finished')
     return this.#transacted

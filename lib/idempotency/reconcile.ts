@@ -39,6 +39,7 @@ async function noteRetry(attempt: Attempt): Promise<void> {
   const { call, owner, lease } = attempt.claim
   const { store, leaseMs } = call.plan
   try {
+    if (await attempt.afterTransaction()) throw configInvalid('onCrash', 'must return { result } after a transaction.')
     await attempt.checkpoints.catchUp()
     const timing = attempt.claim.startTiming()
     const ms = call.limit.leaseMs(leaseMs, store.capabilities.minLeaseMs, timing.startedAt)

@@ -4,7 +4,7 @@ import { currentOperation, type Operation, withIdempotency } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { postgresStore, postgresTable } from 'alonce/postgres'
 import pg from 'pg'
-import { describe, expect, onTestFinished, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { serverMissing, serverUrl } from '../../support/servers.ts'
 
 /** A store whose line can be cut, and a connection with an open transaction. */
@@ -93,3 +93,24 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
     expect(await call(() => 'paid')).toBe('paid')
   })
 })
+
+test.skipIf(serverMissing('postgres')).each(['COMMIT', 'ROLLBACK'])(
+  'I34 a reconcile that says "retry" after complete and %s does not start the function',
+  async (end) => {
+    const { within, options } = await setUp()
+    const reconcile = async () => {
+      await currentOperation().complete('found', { within })
+      await within.query(end)
+      return 'retry' as const
+    }
+    const charge = vi.fn(() => Promise.reject(new Error('no answer')))
+    const pay = () =>
+      withIdempotency(
+        { ...options, key: 'p1', leaseMs: 2000, waitMs: 20_000, onCrash: { reconcile }, onEvent: () => undefined },
+        charge,
+      )
+    await expect(pay()).rejects.toThrow('no answer')
+    await expect(pay()).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onCrash' })
+    expect(charge).toHaveBeenCalledOnce()
+  },
+)
