@@ -39,7 +39,7 @@ async function noteRetry(attempt: Attempt): Promise<void> {
   const { call, owner, lease } = attempt.claim
   const { store, leaseMs } = call.plan
   try {
-    if (await attempt.afterTransaction()) throw configInvalid('onCrash', 'must return { result } after a transaction.')
+    if (await attempt.afterTransaction()) throw configInvalid('onCrash', 'must not say "retry" after complete or transact.')
     await attempt.checkpoints.catchUp()
     const timing = attempt.claim.startTiming()
     const ms = call.limit.leaseMs(leaseMs, store.capabilities.minLeaseMs, timing.startedAt)

@@ -43,7 +43,8 @@ export class KnownCluster {
       this.#refusing.delete(server)
       return answer
     }
-    const isFinal = this.#refusing.add(server).size > 1 || this.addresses.length === 1
+    const isOnlyOne = this.#given.length === 1 && (this.#known?.members.length ?? 1) === 1
+    const isFinal = this.#refusing.add(server).size > 1 || isOnlyOne
     return isFinal ? answer : { ...answer, cause: new Stranger(answer.cause.message) }
   }
 

@@ -1,6 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { AlonceError } from '../../../lib/errors.ts'
 import { KnownCluster, Stranger } from '../../../lib/stores/raft/known-cluster.ts'
-import type { ServerHello } from '../../../lib/stores/raft/protocol.ts'
+import type { ServerHello, Unanswered } from '../../../lib/stores/raft/protocol.ts'
 
 const hello = (clusterId: string, members: readonly string[]) => ({ clusterId, members, restoredAtMs: 0 }) as ServerHello
 
@@ -35,4 +36,13 @@ test('a client keeps the address that its single server has moved to, but takes 
   cluster.meet('d', hello('moved', ['default']))
   cluster.meet('d', hello('moved', ['d']))
   expect(cluster.addresses).toEqual(['proxy', 'd'])
+})
+
+test('the refusal of a cluster’s last member is final, though the client has two addresses for it', () => {
+  const cluster = new KnownCluster(['proxy'])
+  const refusal = { outcome: 'unanswered', cause: new AlonceError('STORE_DENIED', 'Another secret.') } as Unanswered
+  cluster.meet('proxy', hello('shrunk', ['a', 'b', 'c']))
+  expect(cluster.weigh('proxy', refusal)).toMatchObject({ cause: expect.any(Stranger) })
+  cluster.meet('proxy', hello('shrunk', ['a']))
+  expect(cluster.weigh('proxy', refusal)).toBe(refusal)
 })
