@@ -11,7 +11,7 @@ import { lateResultsOf, registered } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced, type Guard } from './fenced.ts'
-import { noteRelease, releasesThrough } from './own-releases.ts'
+import { noteFailure, noteRelease, releasesThrough, repeatFailed } from './own-releases.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
 import type { Steps } from './steps.ts'
 
@@ -176,10 +176,14 @@ export class LeasedLock implements HeldLock {
 
   giveBack(): Promise<void> {
     this.#lease.look()
-    this.#lease.finish('released')
     if (this.#lease.end === 'lost') return Promise.resolve()
-    this.#released ??= noteRelease(this.#request, this.#sendRelease())
-    return this.#released
+    if (this.#released !== undefined) return this.#released
+    // It is known before the signal aborts: a listener may ask for the lock, or call `releaseAll`.
+    const { promise: released, resolve } = Promise.withResolvers<void>()
+    this.#released = noteRelease(this.#request, released)
+    this.#lease.finish('released')
+    resolve(this.#sendRelease())
+    return released
   }
 
   readonly guard = ((options?: { readonly within: object }) => {
@@ -258,6 +262,8 @@ export class LeasedLock implements HeldLock {
     } catch (error) {
       if (!isAlonceError(error) || error.maybeApplied !== false) this.#unansweredSinceMs = firstSentAtMs
       this.#released = undefined
+      const untilMs = startedAt.monotonic + this.#lease.recordLeftMs(startedAt)
+      noteFailure(store, { key, untilMs, repeat: () => this.giveBack() })
       report(this.#request, 'release-failed', { fence, durationMs, requests: timing.elapsed().requests, ...codeOf(error) })
       throw error
     }
@@ -287,7 +293,7 @@ export const track = (store: Store, lock: Releasable): unknown => heldThrough(st
 export const untrack = (store: Store, lock: Releasable): unknown => heldThrough(store).delete(lock)
 
 export interface ReleasedAll {
-  /** With those whose release was on its way already. */
+  /** With those whose release was on its way already, or had failed. */
   readonly released: number
   /** Why the others could not be released; each ends with its lease. */
   readonly failed: readonly unknown[]
@@ -303,13 +309,12 @@ export interface ReleasedAll {
  * process.on('SIGTERM', () => drain().then(() => releaseAll(store)).then(() => process.exit()))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
+  repeatFailed(store)
   const outcomes = await Promise.allSettled([
     ...releasesThrough(store),
     ...[...heldThrough(store)].map((lock) => lock.giveBack()),
   ])
   const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
-  // A signal's listener calls this before its release is on the way.
-  await Promise.allSettled(releasesThrough(store))
   await lateResultsOf(store)
   return { released: outcomes.length - failed.length, failed }
 }

@@ -9,10 +9,10 @@ import { sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { backOffFurther, pauseOf, startBackOff } from './back-off.ts'
 import { isOwnGrant, LeasedLock, type LockGrant, track, untrack } from './lock.ts'
-import { type Releases, releasesOf } from './own-releases.ts'
+import { type Releases, releasesOf, repeatFailed, takeBack } from './own-releases.ts'
 import { newOwner, QueuePlace } from './queue-place.ts'
 import { RecordReader } from './record-reader.ts'
-import { codeOf, elapsedMs, type LockRequest, monotonic, report } from './request.ts'
+import { elapsedMs, type LockRequest, monotonic, report } from './request.ts'
 
 type Granted = Pick<LockGrant, 'fence' | 'expiresAtMs' | 'hint'> & Pick<Won, 'reason'>
 export interface HeldByOther extends Obstacle {
@@ -41,8 +41,6 @@ const END_JITTER_MS = 100
 /** A grant with less of its lease left than this is of no use to anybody. */
 const MIN_SHARE_LEFT = 0.1
 const OWN_RELEASE_MS = 1000
-const TAKE_BACK_TIMEOUT_MS = 1000
-const MIN_TAKE_BACK_MS = 100
 /** With less than this left, an invocation is as good as over. */
 const LAST_MOMENTS_MS = 250
 
@@ -85,9 +83,7 @@ class Contender {
     signal?.throwIfAborted()
     track(store, this)
     try {
-      const releases = releasesOf(this.#request)
-      let outcome = await this.#try()
-      if (outcome.held && releases.length > 0) outcome = await this.#tryAfter(releases, outcome.held)
+      const outcome = await this.#try()
       if (signal?.aborted || (outcome.lock && this.#isStopped)) {
         if (outcome.lock) await outcome.lock[Symbol.asyncDispose]()
         signal?.throwIfAborted()
@@ -122,10 +118,15 @@ class Contender {
   }
 
   async #try(): Promise<Acquisition> {
+    const request = this.#request
+    const earlier = releasesOf(request)
     const first = this.#place ? await this.#readAndTry() : await this.#write()
     const { held } = first
-    const waits = held && held.because !== 'queue-full' && !isOwnGrant(held.holder) && this.#leftMs() > 0
-    return waits ? this.#wait(held) : first
+    if (!held) return first
+    const releases = repeatFailed(request.store, request.key) ? releasesOf(request) : earlier
+    const waits = held.because !== 'queue-full' && !isOwnGrant(held.holder) && this.#leftMs() > 0
+    const outcome = waits ? await this.#wait(held) : first
+    return outcome.held && releases.length > 0 ? this.#tryAfter(releases, outcome.held) : outcome
   }
 
   /** The try may have overtaken these releases of its own process: the caller would skip its work, though nobody does that. */
@@ -363,21 +364,7 @@ class Contender {
     return this.#write()
   }
 
-  /** Best effort: nobody holds what may have been granted, or waits in our place, so it need not stay until it ends. */
   async #takeBack(): Promise<void> {
-    const { store, key, share, limit } = this.#request
-    try {
-      const timeoutMs = Math.max(MIN_TAKE_BACK_MS, limit.spareMs(TAKE_BACK_TIMEOUT_MS, this.#now()))
-      const command = {
-        type: 'lock.release',
-        key,
-        owner: this.#owner,
-        hint: share && 'shared',
-        pending: this.#isPending,
-      } as const
-      await store.execute(command, { timeoutMs, onRequest: this.#onRequest })
-    } catch (error) {
-      report(this.#request, 'release-failed', codeOf(error))
-    }
+    await takeBack(this.#request, { owner: this.#owner, pending: this.#isPending }, this.#onRequest)
   }
 }

@@ -172,7 +172,8 @@ describe.each(backends)('releases, on $name', (backend) => {
     expect(all).toMatchObject({ released: 0, failed: [{ code: 'STORE_UNAVAILABLE' }, { code: 'STORE_UNAVAILABLE' }] })
     expect((await record('k1'))?.holder).toBeDefined()
     a.wire.heal()
-    expect(await world.run(releaseAll(a.store))).toEqual({ released: 0, failed: [] })
+    expect(await world.run(releaseAll(a.store))).toEqual({ released: 2, failed: [] })
+    expect((await record('k1'))?.holder).toBeUndefined()
   })
 
   const entrances: readonly (readonly [string, (process: Process, fn: () => unknown) => Promise<unknown>])[] = [
