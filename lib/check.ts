@@ -74,6 +74,9 @@ export function synchronous<T>(option: string, value: T, what?: string): T {
   throw configInvalid(option, 'must not be async: its answer is needed at once.')
 }
 
+/** To a method of an RPC client every member is another remote method: `length`, and `apply` and `call` too, so use `Reflect.apply`. */
+export const arityOf = ({ length }: { readonly length: unknown }): number => (typeof length === 'number' ? length : 0)
+
 /** Set by `awslambda.streamifyResponse`. */
 const STREAMING = Symbol.for('aws.lambda.runtime.handler.streaming')
 
@@ -155,10 +158,10 @@ function refuseDurable(args: readonly unknown[]): void {
  * may take a function, but not Lambda's callback: a failure that it reports there would count as done.
  */
 export function refuseCallback(fn: { readonly length: number }, args: readonly unknown[]): void {
-  const isHandler = fn.length > 2 && isObject(args[1]) && 'getRemainingTimeInMillis' in args[1]
+  const isHandler = arityOf(fn) > 2 && isObject(args[1]) && 'getRemainingTimeInMillis' in args[1]
   const callsBack = isAsyncFunction(fn)
     ? isHandler && typeof args[2] === 'function'
-    : (isHandler && args.length === 2) || typeof args[fn.length - 1] === 'function'
+    : (isHandler && args.length === 2) || typeof args[arityOf(fn) - 1] === 'function'
   if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
@@ -182,7 +185,7 @@ const heldBy = (arg: unknown, name: 'res' | 'raw'): unknown => isObject(arg) && 
 
 /** Fastify waits for the reply of a handler that returns nothing, but answers 200 when a wrapper's promise resolves without one. */
 export function refuseLateReply(fn: { readonly length: number }, [, reply]: readonly unknown[]): void {
-  if (fn.length > 1 && !looksAsync(fn) && heldBy(reply, 'raw'))
+  if (arityOf(fn) > 1 && !looksAsync(fn) && heldBy(reply, 'raw'))
     throw configInvalid('fn', 'may answer through Fastify’s reply after it has returned. Make it async, and await its work.')
 }
 

@@ -1,4 +1,5 @@
 import {
+  arityOf,
   checkCall,
   checkOnce,
   checkWrappable,
@@ -37,7 +38,7 @@ export function makeIdempotent<This, A extends unknown[], R>(
     checkCall(...args)
     refuseFramework(fn, args)
     refuseCallback(fn, args)
-    return runOnce(plan, { args }, () => refuseLateCallback(fn.apply(this, args), args))
+    return runOnce(plan, { args }, () => refuseLateCallback(Reflect.apply(fn, this, args), args))
   }
   return standingFor(fn, idempotent)
 }
@@ -56,7 +57,7 @@ function standingFor<This, A extends unknown[], R>(
   const isAsync = looksAsync(fn)
   return Object.defineProperties(isAsync ? wrapper : plain, {
     name: { value: fn.name, configurable: true },
-    length: { value: isAsync ? Math.min(fn.length, 2) : fn.length, configurable: true },
+    length: { value: isAsync ? Math.min(arityOf(fn), 2) : arityOf(fn), configurable: true },
   })
 }
 
@@ -96,7 +97,7 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
     refuseCallback(fn, args)
     const part: KeyPart = typeof key === 'function' ? key.apply(this, args) : key
     const entered = await enter(settingsFor(args[0], settings), part, findContext(args))
-    return runUnder(entered, () => refuseLateCallback(fn.apply(this, args), args))
+    return runUnder(entered, () => refuseLateCallback(Reflect.apply(fn, this, args), args))
   }
   const wrapped = standingFor(fn, locked)
   return settings.onHeld === 'skip' || SKIPS in fn ? Object.defineProperty(wrapped, SKIPS, { value: true }) : wrapped

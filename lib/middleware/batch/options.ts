@@ -1,4 +1,4 @@
-import { callable, checkOnce, readable, refuseInstance, wholeNumber } from '../../check.ts'
+import { arityOf, callable, checkOnce, readable, refuseInstance, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { printWarning } from '../../events.ts'
 import { type IdempotencyOptions, type Plan, planOf } from '../../idempotency/options.ts'
@@ -68,7 +68,7 @@ export function batchSettings<R>(options: BatchOptions<R>): BatchSettings<R> {
 export function checkHandler(handler: unknown): void {
   if (typeof handler !== 'function') throw configInvalid('recordHandler', 'must be a function of a record.')
   checkOnce(handler, 'recordHandler')
-  if (handler.length > 2) throw configInvalid('recordHandler', 'takes a callback. Lambda has none any more: return a promise.')
+  if (arityOf(handler) > 2) throw configInvalid('recordHandler', 'takes a callback. Lambda has none any more: return a promise.')
 }
 
 /** A batch that answers swallows its errors, and Lambda reports none of them: without a listener they would be lost. */

@@ -27,7 +27,7 @@ export function fetchIdempotency<A extends unknown[]>(
   const settings = httpSettings(options)
   const answers = fetchAnswers(settings)
   return async function (this: unknown, request, ...rest) {
-    const run = async (): Promise<Response> => handler.call(this, request, ...rest)
+    const run = async (): Promise<Response> => Reflect.apply(handler, this, [request, ...rest])
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)

@@ -1,5 +1,5 @@
 import { STATUS_CODES } from 'node:http'
-import { checkCall, checkOnce, refuseServerResponse } from '../../check.ts'
+import { arityOf, checkCall, checkOnce, refuseServerResponse } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import { isPromise } from '../../events.ts'
 import { canonicalJson } from '../../idempotency/key.ts'
@@ -47,7 +47,7 @@ export function httpIdempotency<E, C extends LambdaContext, R>(
     checkCall(event, context)
     refuseServerResponse([context], 'setContentType') // within `streamifyResponse`
     const request = requestOf(event)
-    const run = async (): Promise<unknown> => handle.call(this, event, context)
+    const run = async (): Promise<unknown> => Reflect.apply(handle, this, [event, context])
     const whole = settings.methods.has(request.method)
       ? exchange(settings, {
           asked: asked(request, event, settings.header),
@@ -66,7 +66,7 @@ type Answer<R> = Awaited<Exclude<R, void>>
 
 function withoutCallback<E, C, R>(handler: DeclaredHandler<E, C, R>): (event: E, context: C) => R {
   checkOnce(handler, 'handler')
-  if (handler.length <= 2) return handler as (event: E, context: C) => R
+  if (arityOf(handler) <= 2) return handler as (event: E, context: C) => R
   throw configInvalid(
     'handler',
     'takes a third parameter, as streaming handlers do, and those with a callback: return a promise of the whole response.',
