@@ -382,3 +382,13 @@ test('I11 releaseAll waits no longer than the lease', async () => {
   await world.run(releaseAll(store))
   expect(world.now - startMs).toBeLessThanOrEqual(60_000)
 })
+
+test('I11 a late result is not given up because the store’s time leaps, as after alonce recover', async () => {
+  const { world, store, pay, completed } = stage(awayFor(90_000))
+  pay('pay', 1)
+  await world.advance(11_000)
+  const laterMs = world.now + 3_600_000
+  vi.spyOn(store, 'now').mockReturnValue({ earliest: laterMs, latest: laterMs })
+  await world.advance(100_000)
+  expect(completed).toEqual(['pay'])
+})

@@ -119,3 +119,10 @@ test('I11 a server answers a result and its copy, which arrive together, by one 
   expect(answers.map(({ time }) => time !== undefined)).toEqual([true, false])
   expect(await store.read(KEY)).toMatchObject({ result: { body: { length: 5000 } } })
 })
+
+test('R19 a server that replays its log tells clients the newest members, not those that it has come to', () => {
+  const { member, node } = slowLeader()
+  Object.assign(node, { group: { revision: 1, members: [{ address: 'removed:1' }] } })
+  const desk = new Desk(member, { transport: { group: { revision: 2, members: [{ address: 'new:1' }] } } } as never)
+  expect(desk.hello().members).toEqual(['new:1'])
+})
