@@ -19,6 +19,9 @@ const SHARING = {
   ],
 }
 
+/** All cores are busy, so the collector gains nothing by threads. */
+const FEWER_COLLECTIONS = ['--single-threaded-gc', '--min-semi-space-size=32', '--initial-old-space-size=512']
+
 class LongFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const sorted = await super.sort(files)
@@ -37,7 +40,7 @@ export default defineConfig({
     fsModuleCache: true,
     // Node strips types with WebAssembly. When one thread has done so and the next one does, V8 13.6 may free a wrapper twice
     // (`WasmImportWrapperCache::Free`), and the process dies. The built package has no types to strip.
-    execArgv: ['--no-wasm-code-gc'],
+    execArgv: ['--no-wasm-code-gc', ...FEWER_COLLECTIONS],
     projects: [
       { test: { name: 'alone', include: ['test/**/*.test.ts'], exclude: [...defaultExclude, ...Object.values(SHARING).flat()] } },
       ...Object.entries(SHARING).map(([name, include]) => ({
@@ -53,6 +56,6 @@ export default defineConfig({
     sequence: { sequencer: LongFirst },
     // Those that run at once wait for leases, not for the processor.
     maxConcurrency: 10,
-    globalSetup: ['test/support/dynamodb-setup.ts', 'test/support/servers-setup.ts'],
+    globalSetup: ['test/support/dynamodb-setup.ts', 'test/support/servers-setup.ts', 'test/support/command-line-setup.ts'],
   },
 })

@@ -1,37 +1,28 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { PutItemCommand } from '@aws-sdk/client-dynamodb'
-import { afterAll } from 'vitest'
+import { afterAll, inject } from 'vitest'
 import type { AlonceRecord, Fence, LockRecord, OnceRecord, RecordKey } from '../../lib/records/record.ts'
 import { address, encodeHead } from '../../lib/stores/dynamodb/item.ts'
 import { lockRules } from '../../lib/stores/dynamodb/lock-writes.ts'
 import { operationRules } from '../../lib/stores/dynamodb/operation-writes.ts'
 import { dynamodbStore } from '../../lib/stores/dynamodb/store.ts'
 import type { Store } from '../../lib/stores/store.ts'
-import { bundleCommandLine } from '../../scripts/bundle-command-line.ts'
 import { withoutAws } from '../../scripts/dynamodb-local.ts'
 import { localConfig, testTable } from '../support/dynamodb-table.ts'
 import { PATIENCE_MS } from '../support/patience.ts'
 
 /** `alonce` as it is published: bundled, and run in separate processes. */
-const BUILT = mkdtempSync(join(import.meta.dirname, '.built-'))
-let bundled: Promise<string> | undefined
+export const PROGRAM = inject('program')
 
 const started: Running[] = []
 afterAll(() => {
   // Failed tests may leave processes.
   for (const running of started) running.signal('SIGKILL')
-  rmSync(BUILT, { recursive: true, force: true })
 })
-
-export function program(): Promise<string> {
-  bundled ??= bundleCommandLine(BUILT)
-  return bundled
-}
 
 export interface Ended {
   readonly status: number | null
@@ -155,7 +146,7 @@ export async function until(holds: () => Promise<boolean>): Promise<void> {
 
 export async function newCli(namespace: string = randomUUID()): Promise<Cli> {
   const { tableName } = await testTable()
-  return new Cli(await program(), tableName, namespace)
+  return new Cli(PROGRAM, tableName, namespace)
 }
 
 export const FENCE = 1_700_000_000_001 as Fence

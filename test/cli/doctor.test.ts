@@ -6,7 +6,7 @@ import { nodeFinding } from '../../lib/cli/doctor.ts'
 import { clockFinding, type Described, tableFindings } from '../../lib/cli/dynamodb/doctor.ts'
 import { createTable } from '../../lib/stores/dynamodb/create-table.ts'
 import { dynamodbMissing, testTable } from '../support/dynamodb-table.ts'
-import { Cli, heldFor, lockRecord, newCli, program, Running } from './command-line.ts'
+import { Cli, heldFor, lockRecord, newCli, PROGRAM, Running } from './command-line.ts'
 import { gateway } from './gateway.ts'
 
 interface Report {
@@ -16,7 +16,7 @@ interface Report {
 }
 
 async function cliOn(tableName: string): Promise<Cli> {
-  return new Cli(await program(), tableName, 'shop')
+  return new Cli(PROGRAM, tableName, 'shop')
 }
 
 describe.skipIf(dynamodbMissing)('alonce doctor', () => {
@@ -144,7 +144,7 @@ describe.skipIf(dynamodbMissing)('alonce doctor', () => {
 describe('O8 doctor says what is wrong with the way to DynamoDB, and stops', () => {
   const doctor = async (env: NodeJS.ProcessEnv, ...args: string[]): Promise<readonly Finding[]> => {
     const bare = { PATH: process.env['PATH'], HOME: '/nowhere', AWS_EC2_METADATA_DISABLED: 'true', AWS_REGION: 'us-east-1' }
-    const running = new Running(await program(), ['doctor', '--table', 'records', '--json', ...args], { ...bare, ...env })
+    const running = new Running(PROGRAM, ['doctor', '--table', 'records', '--json', ...args], { ...bare, ...env })
     const { status, out, err } = await running.ended()
     expect({ status, err }).toEqual({ status: 1, err: '' })
     return (JSON.parse(out) as Report).findings

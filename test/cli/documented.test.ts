@@ -9,7 +9,7 @@ import { acquireLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { LockRecord, OnceRecord } from '../../lib/records/record.ts'
 import { dynamodbMissing, testTable } from '../support/dynamodb-table.ts'
-import { Cli, completedFor, heldFor, program, runningFor } from './command-line.ts'
+import { Cli, completedFor, heldFor, PROGRAM, runningFor } from './command-line.ts'
 
 /**
  * Runs each command of the page's `console` blocks in a shell, in order, and compares the output. To update the page:
@@ -49,9 +49,9 @@ describe.skipIf(dynamodbMissing)('docs/operate/command-line.md', () => {
   let cli: Cli
   beforeAll(async () => {
     // npm installs a link to the file, too.
-    symlinkSync(await program(), join(bin, 'alonce'))
+    symlinkSync(PROGRAM, join(bin, 'alonce'))
     await testTable() // waits for DynamoDB Local
-    cli = new Cli(await program(), TABLE, 'default')
+    cli = new Cli(PROGRAM, TABLE, 'default')
   })
 
   test('shows the real output of each command', async () => {

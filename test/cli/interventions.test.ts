@@ -9,7 +9,7 @@ import { lockKey } from '../../lib/records/key.ts'
 import type { Fence } from '../../lib/records/record.ts'
 import { createTable } from '../../lib/stores/dynamodb/create-table.ts'
 import { dynamodbMissing, testTable } from '../support/dynamodb-table.ts'
-import { Cli, completedFor, FENCE, heldFor, lockRecord, newCli, program, runningFor } from './command-line.ts'
+import { Cli, completedFor, FENCE, heldFor, lockRecord, newCli, PROGRAM, runningFor } from './command-line.ts'
 import { gateway } from './gateway.ts'
 
 const HOUR = 3_600_000
@@ -198,7 +198,7 @@ test.skipIf(dynamodbMissing)('V2 alonce fences raise: a restored table grants no
   const { client } = await testTable()
   const tableName = `restored-${randomUUID()}`
   await createTable({ tableName, client })
-  const cli = new Cli(await program(), tableName, 'shop')
+  const cli = new Cli(PROGRAM, tableName, 'shop')
   // As of the backup. Since then, fences up to now may have been granted.
   await cli.write('lock/job', lockRecord())
   await cli.write(keyOfRefund, completedFor(HOUR))
@@ -308,7 +308,7 @@ test.skipIf(dynamodbMissing)('alonce fences raise says so if it finds no record:
   const { client } = await testTable()
   const tableName = `restored-${randomUUID()}`
   await createTable({ tableName, client })
-  const cli = new Cli(await program(), tableName, 'shop')
+  const cli = new Cli(PROGRAM, tableName, 'shop')
   expect((await cli.run('fences', 'raise', '--yes')).err).toContain('No fence was raised')
   await cli.write('lock/job', lockRecord())
   expect((await cli.run('fences', 'raise', '--yes')).err).not.toContain('No fence was raised')

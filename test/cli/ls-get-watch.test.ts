@@ -8,7 +8,7 @@ import { lockKey } from '../../lib/records/key.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { createTable } from '../../lib/stores/dynamodb/create-table.ts'
 import { dynamodbMissing, testTable } from '../support/dynamodb-table.ts'
-import { Cli, completedFor, heldFor, lockRecord, newCli, onceRecord, program, runningFor, until } from './command-line.ts'
+import { Cli, completedFor, heldFor, lockRecord, newCli, onceRecord, PROGRAM, runningFor, until } from './command-line.ts'
 
 const HOUR = 3_600_000
 
@@ -234,7 +234,7 @@ test.skipIf(dynamodbMissing)('O16 ls does not pay for the parts of large results
   const { client } = await testTable()
   const tableName = `large-${randomUUID()}`
   await createTable({ tableName, client })
-  const cli = new Cli(await program(), tableName, 'shop')
+  const cli = new Cli(PROGRAM, tableName, 'shop')
   for (const key of ['a', 'b', 'c'])
     await withIdempotency({ store: cli.store, operation: 'report', key }, () => randomBytes(2_900_000).toString('hex'))
   const { records, readUnits } = await cli.json<Listed & { readonly readUnits: number }>('ls', '--all')

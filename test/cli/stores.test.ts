@@ -19,7 +19,7 @@ import { openStore } from '../../lib/stores/url.ts'
 import { startPostgres, startRedis } from '../../scripts/servers.ts'
 import { embedded } from '../server/running.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
-import { program, until } from './command-line.ts'
+import { PROGRAM, until } from './command-line.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'alonce-stores-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
@@ -526,14 +526,14 @@ describe('doctor finds what is wrong', () => {
 test('V1 a relative XDG_STATE_HOME is ignored, as its specification says: jobs in two folders would have two locks', async () => {
   const home = mkdtempSync(join(folder, 'home-'))
   const env = { HOME: home, XDG_STATE_HOME: 'relative' }
-  const job = [await program(), 'run', 'report', '--', process.execPath, '--version']
+  const job = [PROGRAM, 'run', 'report', '--', process.execPath, '--version']
   expect(spawnSync(process.execPath, job, { cwd: home, env }).status).toBe(0)
   expect(readdirSync(home)).toEqual(['.local'])
 })
 
 test('V1 without a home, and without a store, a job is refused: its lock would be in its working folder', async () => {
   const cwd = mkdtempSync(join(folder, 'home-'))
-  const job = [await program(), 'run', 'report', '--', process.execPath, '--version']
+  const job = [PROGRAM, 'run', 'report', '--', process.execPath, '--version']
   const ended = spawnSync(process.execPath, job, { cwd, env: { HOME: '' }, encoding: 'utf8' })
   expect(ended).toMatchObject({ status: 2, stdout: '', stderr: expect.stringContaining('Set ALONCE_URL') })
   expect(readdirSync(cwd)).toEqual([])
@@ -544,7 +544,7 @@ const asNobody = (...command: string[]) =>
 
 // Needs Linux, and the right to make a user namespace.
 test.skipIf(asNobody('true').status !== 0)('a user without a name and a home, as in a container, can name a store', async () => {
-  expect(asNobody(process.execPath, await program(), 'run', 'job', '--store', STORES.sqlite.url(), '--', 'true').status).toBe(0)
+  expect(asNobody(process.execPath, PROGRAM, 'run', 'job', '--store', STORES.sqlite.url(), '--', 'true').status).toBe(0)
 })
 
 test.each([
@@ -552,7 +552,7 @@ test.each([
   ['restore', 'raft://:hunter2@db:7420'],
   ['ls', '--url=redis://db?password=hunter2'],
 ])('a URL in the wrong place is not printed: %s %s', async (...args) => {
-  const ended = spawnSync(process.execPath, [await program(), ...args], { encoding: 'utf8' })
+  const ended = spawnSync(process.execPath, [PROGRAM, ...args], { encoding: 'utf8' })
   expect(ended).toMatchObject({ status: 2, stderr: expect.stringContaining('://…') })
   expect(ended.stderr).not.toContain('hunter2')
 })
@@ -562,7 +562,7 @@ test.skipIf(!existsSync('/dev/full'))(
   'output that can’t be written is a failure: a monitor would see no stuck operation',
   async () => {
     const script = '"$0" "$1" --version > /dev/full'
-    const ended = spawnSync('sh', ['-c', script, process.execPath, await program()], { encoding: 'utf8' })
+    const ended = spawnSync('sh', ['-c', script, process.execPath, PROGRAM], { encoding: 'utf8' })
     expect(ended).toMatchObject({ status: 1, stderr: expect.stringContaining('ENOSPC') })
   },
 )

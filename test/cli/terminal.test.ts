@@ -8,7 +8,7 @@ import { onceKey } from '../../lib/idempotency/key.ts'
 import { acquireLock, type Lock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { dynamodbMissing } from '../support/dynamodb-table.ts'
-import { type Cli, completedFor, heldFor, newCli, program, Running, runningFor } from './command-line.ts'
+import { type Cli, completedFor, heldFor, newCli, PROGRAM, Running, runningFor } from './command-line.ts'
 import { gateway } from './gateway.ts'
 
 const HOUR = 3_600_000
@@ -106,7 +106,7 @@ describe('wrong use', () => {
   test('without the AWS SDK, a message says what to install, and --version works', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'alonce-bare-'))
     folders.push(folder)
-    cpSync(dirname(await program()), folder, { recursive: true })
+    cpSync(dirname(PROGRAM), folder, { recursive: true })
     writeFileSync(
       join(folder, 'package.json'),
       '{"name":"alonce","version":"1.2.3","type":"module","exports":{"./package.json":"./package.json"}}',
@@ -124,7 +124,7 @@ describe('wrong use', () => {
     const env = { PATH: process.env['PATH'], NODE_OPTIONS: '--import=data:text/javascript,Promise.withResolvers=undefined' }
     const data = mkdtempSync(join(tmpdir(), 'alonce-old-'))
     folders.push(data)
-    const ended = await new Running(await program(), ['serve', '--data', data, '--listen', '127.0.0.1:0'], env).ended()
+    const ended = await new Running(PROGRAM, ['serve', '--data', data, '--listen', '127.0.0.1:0'], env).ended()
     expect(ended).toMatchObject({ status: 2, err: expect.stringContaining('Take 22.13 or later') })
   })
 
@@ -138,7 +138,7 @@ describe('wrong use', () => {
     ['a lease is too short for DynamoDB', ['run', 'x', '--lease', '1s', '--', 'true'], 2, /from 3000 ms/],
     ['the command to run is missing', ['run', 'x'], 2, /missing required argument 'command'/],
   ])('%s: a message, and status 2', async (_what, args, expected, message) => {
-    const { status, err } = await new Running(await program(), args, { PATH: process.env['PATH'] }).ended()
+    const { status, err } = await new Running(PROGRAM, args, { PATH: process.env['PATH'] }).ended()
     expect({ status, err }).toEqual({ status: expected, err: expect.stringMatching(message) })
     expect(err).not.toMatch(/^\s+at /m)
   })
@@ -146,7 +146,7 @@ describe('wrong use', () => {
   test('O8 run names a refused connection, too', async () => {
     const env = { PATH: process.env['PATH'], AWS_REGION: 'us-east-1', AWS_ACCESS_KEY_ID: 'x', AWS_SECRET_ACCESS_KEY: 'y' }
     const args = ['run', 'job', '--table', 'records', '--endpoint', 'http://127.0.0.1:9', '--', 'true']
-    const { status, err } = await new Running(await program(), args, env).ended()
+    const { status, err } = await new Running(PROGRAM, args, env).ended()
     expect({ status, err }).toEqual({ status: 1, err: expect.stringMatching(/^alonce: 127.0.0.1:9 refused the connection/) })
   })
 
@@ -165,7 +165,7 @@ describe('wrong use', () => {
   })
 
   test('--json prints errors as JSON, and ALONCE_DEBUG prints stacks', async () => {
-    const run = (env: NodeJS.ProcessEnv, ...args: string[]) => program().then((file) => new Running(file, args, env).ended())
+    const run = (env: NodeJS.ProcessEnv, ...args: string[]) => new Running(PROGRAM, args, env).ended()
     const nowhere = { PATH: process.env['PATH'], AWS_REGION: 'us-east-1', AWS_ACCESS_KEY_ID: 'x', AWS_SECRET_ACCESS_KEY: 'y' }
     const address = ['--table', 'records', '--endpoint', 'http://127.0.0.1:9']
     const { status, err } = await run({ ...nowhere, ALONCE_DEBUG: '1' }, 'get', 'lock/x', ...address)

@@ -36,17 +36,17 @@ export const SLACK_MS = 6000
 /** `undefined` when it is permitted, else what was expected. */
 export function verdict(observed: Observed): string | undefined {
   const { sequences, before, reply, after } = observed
-  const reached: unknown[] = []
+  const reached: (readonly State[])[] = []
   for (const sequence of sequences) {
     let states: readonly State[] = [{ record: before, reply: undefined }]
-    for (const resent of sequence) states = states.flatMap((state) => apply(state.record, resent, observed))
+    for (const resent of sequence) states = recordsOf(states).flatMap((record) => apply(record, resent, observed))
     for (const state of states) {
       const replied = reply === undefined || (state.reply && sameReply(state.reply, reply))
       if (replied && sameRecord(withVersionOfStore(state.record, observed), after)) return undefined
     }
-    reached.push(...states.map((state) => ({ record: plain(state.record), reply: plain(state.reply) })))
+    reached.push(states)
   }
-  const unique = [...new Set(reached.map((state) => JSON.stringify(state)))].slice(0, 6)
+  const unique = [...new Set(reached.flat().map((state) => JSON.stringify(plain(state))))].slice(0, 6)
   return `not permitted: ${JSON.stringify(plain(observed))}\nthe functions permit, among others:\n${unique.join('\n')}`
 }
 
@@ -54,6 +54,11 @@ interface State {
   readonly record: AlonceRecord | undefined
   readonly reply: Reply | undefined
 }
+
+/** Most moments lead to the same record. */
+const recordsOf = (states: readonly State[]): readonly State['record'][] => [
+  ...new Map(states.map(({ record }) => [JSON.stringify(record), record])).values(),
+]
 
 function apply(record: AlonceRecord | undefined, resent: boolean, observed: Observed): readonly State[] {
   return moments(record, resent, observed).map((moment) => transition(record, observed.command, moment))
@@ -72,10 +77,10 @@ function moments(record: AlonceRecord | undefined, resent: boolean, observed: Ob
   const latest = [startMs, ...between(startMs, written(observed).latest)]
   const sent = [firstSentMs, firstSentMs + SLACK_MS]
   const seed = seedOf(record, observed)
-  return earliest
+  return [...new Set(earliest)]
     .filter((ms) => ms <= endMs && ms >= startMs - SLACK_MS)
     .flatMap((e) =>
-      latest
+      [...new Set(latest)]
         .filter((ms) => ms >= startMs && ms <= endMs + SLACK_MS)
         .flatMap((l) => sent.map((sentAtMs): Moment => ({ earliest: e, latest: l, sentAtMs, resent, seed }))),
     )

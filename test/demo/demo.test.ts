@@ -26,7 +26,7 @@ test('The same code without Alonce and with the same faults: double charges, and
   expect(stdout).toContain('CHARGED AGAIN')
 })
 
-test('--json prints only the summary', async () => {
+test('--json prints only the summary', { tags: 'slow' }, async () => {
   const { status, stdout } = await demo('--json', '--payments', '2', '--seed', '1')
   expect(JSON.parse(stdout)).toMatchObject({
     store: 'sqlite',
@@ -50,7 +50,7 @@ test('Wrong arguments: a message that explains them, and status 2', async () => 
   expect(status).toBe(2)
 })
 
-test('When the demo is interrupted, its workers end, also the frozen ones', async () => {
+test('When the demo is interrupted, its workers end, also the frozen ones', { tags: 'slow' }, async () => {
   const child = startDemo('--payments', '20', '--seed', '20260115')
   let stdout = ''
   await new Promise<void>((frozen) => {

@@ -31,7 +31,7 @@ describe.concurrent('npm run dev', () => {
 
   const charges = async (dev: Dev): Promise<unknown> => JSON.parse((await dev.ask('GET /provider/charges')).text)
 
-  test.skipIf(dynamodbMissing)('charges once, books once, settles, and leaves no process behind', async () => {
+  test.skipIf(dynamodbMissing)('charges once, books once, settles, and leaves no process behind', { tags: 'slow' }, async () => {
     const dev = start(['--store', 'dynamodb-local', '--no-schedule'])
     expect(await dev.ready).toMatchObject({ tables: 'dynamodb-local' })
 
@@ -87,7 +87,7 @@ describe.concurrent('npm run dev', () => {
     expect(await dev.interrupt()).toEqual({ stopped: true, left: false })
   })
 
-  test.skipIf(dynamodbMissing)('AWS_ENDPOINT_URL: the tables are created there, and used', async () => {
+  test.skipIf(dynamodbMissing)('AWS_ENDPOINT_URL: the tables are created there, and used', { tags: 'slow' }, async () => {
     const { endpoint } = localConfig()
     await untilUp(String(endpoint))
     const [ALONCE_TABLE, ORDERS_TABLE] = [`alonce-${randomUUID()}`, `orders-${randomUUID()}`]

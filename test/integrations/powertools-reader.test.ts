@@ -15,7 +15,7 @@ import { type PowertoolsReaderOptions, powertoolsReader } from 'alonce/powertool
 import type { Context } from 'aws-lambda'
 import { beforeAll, beforeEach, describe, expect, test, vi } from 'vitest'
 import { Wire } from '../../lib/testing/faulty-store.ts'
-import { Cli, program } from '../cli/command-line.ts'
+import { Cli, PROGRAM } from '../cli/command-line.ts'
 import { dynamodbMissing, localConfig, testTable } from '../support/dynamodb-table.ts'
 import { wiredClient } from '../support/dynamodb-wire.ts'
 import { World } from '../support/world.ts'
@@ -357,7 +357,7 @@ test.skipIf(dynamodbMissing)(
   async () => {
     const id = randomUUID()
     await old(() => 'charged', { keyPrefix: 'payments' })({ id })
-    const cli = new Cli(await program(), tableName, 'default')
+    const cli = new Cli(PROGRAM, tableName, 'default')
     const [found, mistyped] = [
       await cli.run('powertools', id, '--key-prefix', 'payments'),
       await cli.run('powertools', id, '--key-prefix', 'payment'),

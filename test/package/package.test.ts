@@ -137,7 +137,7 @@ describe('the published package', () => {
     expect(await charge(`${embedded}; const { store } = node`)).toBe(receipts)
   })
 
-  test('a protected handler can be tested under Jest', async () => {
+  test('a protected handler can be tested under Jest', { tags: 'slow' }, async () => {
     for (const file of ['payments.jest.js', 'package.json']) cpSync(join(root, 'test/consumer', file), join(folder, file))
     const jest = join(
       dirname(createRequire(join(root, 'test/consumer/package.json')).resolve('jest/package.json')),
@@ -170,7 +170,7 @@ describe('the published package', () => {
     expect(outputFiles[0]?.text).not.toMatch(/reentrant|AsyncLocalStorage|retainMs/)
   })
 
-  test('the construct can be synthesized from the packed files', async () => {
+  test('the construct can be synthesized from the packed files', { tags: 'slow' }, async () => {
     const app = `
       import { App, Stack } from 'aws-cdk-lib/core'
       import { AlonceTable } from 'alonce/cdk'

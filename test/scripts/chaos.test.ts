@@ -27,7 +27,7 @@ test('a member that is alone loses nothing when it is killed under load, in a sn
   expect(await chaos('--members=1', '--kills=4')).toMatch(/1 kill-in-snapshot.*No anomaly/s)
 })
 
-test('a member that answers before its write is on the disk is found out', async () => {
+test('a member that answers before its write is on the disk is found out', { tags: 'slow' }, async () => {
   expect(await chaos('--members=1', '--kills=100', '--plant=no-fsync')).toContain('Found: no fsync')
 })
 

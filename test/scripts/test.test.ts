@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { afterAll, describe, expect, test } from 'vitest'
+import { afterAll, describe, expect, inject, test } from 'vitest'
 import { descendantsOf, isAlive } from '../support/descendants.ts'
 import { dynamodbMissing } from '../support/dynamodb-table.ts'
 
@@ -16,12 +16,13 @@ describe.skipIf(dynamodbMissing)('npm test', () => {
   })
 
   function start(...args: string[]) {
-    const child = spawn(process.execPath, [SCRIPT, ...args], { stdio: ['ignore', 'pipe', 'ignore'] })
+    const env = { ...process.env, ALONCE_TEST_PROGRAM: inject('program') }
+    const child = spawn(process.execPath, [SCRIPT, ...args], { stdio: ['ignore', 'pipe', 'ignore'], env })
     started.push(child)
     return child
   }
 
-  test('its last line says how many tests have passed and failed', async () => {
+  test('its last line says how many tests have passed and failed', { tags: 'slow' }, async () => {
     const child = start('test/errors.test.ts')
     const [output, [status]] = await Promise.all([text(child.stdout), once(child, 'close')])
     expect(output).toMatch(/\n[1-9]\d* passed, 0 failed\n$/)

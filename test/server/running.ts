@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterAll, onTestFinished } from 'vitest'
 import { type EmbeddedNode, type RaftNodeOptions, type RaftStore, raftStore, startRaftNode } from '../../lib/server/index.ts'
-import { type Ended, program, Running } from '../cli/command-line.ts'
+import { type Ended, PROGRAM, Running } from '../cli/command-line.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'alonce-server-'))
 afterAll(() => rmSync(root, { recursive: true, force: true }))
@@ -35,7 +35,7 @@ const BARE_ENV = {
 
 /** `alonce` as a process, until the test ends. */
 export async function started(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Running> {
-  const running = new Running(await program(), args, { ...BARE_ENV, ...env })
+  const running = new Running(PROGRAM, args, { ...BARE_ENV, ...env })
   onTestFinished(() => killed(running))
   return running
 }

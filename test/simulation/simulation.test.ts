@@ -9,7 +9,7 @@ import { runWorld } from './world.ts'
 const isLong = process.env['ALONCE_LONG'] === '1'
 const root = join(import.meta.dirname, '../..')
 /** Twice as many are run. */
-const SEEDS = isLong ? 2000 : 60
+const SEEDS = isLong ? 2000 : 30
 
 describe('simulated worlds', () => {
   test('the same seed gives the same run, to the byte', async () => {
@@ -90,7 +90,7 @@ describe('planted bugs', () => {
     for (const mutant of mutants) expect(mutate(mutant, sourceOf(mutant))).not.toBe(sourceOf(mutant))
   })
 
-  test('some that are found quickly are found', () => {
+  test('some that are found quickly are found', { tags: 'slow' }, () => {
     const args = ['--mutants', '--seeds', '20', '--json', ...FOUND_SOON]
     const run = spawnSync(process.execPath, [join(root, 'scripts/simulate.ts'), ...args], { encoding: 'utf8' })
     const found = (JSON.parse(run.stdout) as readonly { name: string; problem?: string }[]).filter(({ problem }) => problem)

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
 import { sleep, type Timer } from '../../lib/runtime.ts'
@@ -92,7 +92,7 @@ function droppingPool(timer: Timer, afterMs: number | undefined) {
   }
 }
 
-test.each([
+describe.each([
   { perSecond: 12, writeMs: 300, stallMs: 4000 },
   { perSecond: 10, writeMs: 300, stallMs: 2000 },
   { perSecond: 50, writeMs: 300, stallMs: 0 },
@@ -103,9 +103,8 @@ test.each([
   { perSecond: 50, writeMs: 300, stallMs: 4000, leaseMs: 15_000, drops: false },
   { perSecond: 50, writeMs: 300, stallMs: 0, leaseMs: 10_000, drops: false },
   { perSecond: 50, writeMs: 300, stallMs: 0, leaseMs: 15_000, requestTimeoutMs: 3000 },
-])(
-  'I11 an overloaded pool costs no lock and no result: %o',
-  async ({ perSecond, writeMs, stallMs, leaseMs, duplicates = 0, requestTimeoutMs = 1000, drops = true }) => {
+])('%o', ({ perSecond, writeMs, stallMs, leaseMs, duplicates = 0, requestTimeoutMs = 1000, drops = true }) => {
+  test('I11 an overloaded pool costs no lock and no result', { tags: perSecond > 30 ? ['slow'] : [] }, async () => {
     const world = new World()
     const runtime = world.client()
     const database = new MemoryRows(() => world.now)
@@ -135,8 +134,8 @@ test.each([
     expect(count('lost')).toBe(0)
     expect(count('completed')).toBe(count('started') + count('took-over'))
     expect(completedMeanwhile).toBeGreaterThan(300)
-  },
-)
+  })
+})
 
 test('I11 L1 a slow client that is offered too much renews its leases, and its refusals are no outage', async () => {
   const { world, runtime, store } = stage(28)

@@ -610,7 +610,7 @@ let started: Promise<PGlite> | undefined
 /** One for both tests: its start takes seconds. */
 const pglite = (): Promise<PGlite> => (started ??= PGlite.create())
 
-test('PGlite does not wait for the disk, as its guide warns', async () => {
+test('PGlite does not wait for the disk, as its guide warns', { tags: 'slow' }, async () => {
   expect((await (await pglite()).query('SHOW fsync')).rows).toEqual([{ fsync: 'off' }])
 })
 
