@@ -11,7 +11,7 @@ import { lateResultsOf, registered } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced, type Guard } from './fenced.ts'
-import { noteFailure, noteRelease, releasesThrough, repeatFailed } from './own-releases.ts'
+import { noteFailure, noteRelease, releasesThrough, repeatOwed } from './own-releases.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
 import type { Steps } from './steps.ts'
 
@@ -262,8 +262,7 @@ export class LeasedLock implements HeldLock {
     } catch (error) {
       if (!isAlonceError(error) || error.maybeApplied !== false) this.#unansweredSinceMs = firstSentAtMs
       this.#released = undefined
-      const untilMs = startedAt.monotonic + this.#lease.recordLeftMs(startedAt)
-      noteFailure(store, { key, untilMs, repeat: () => this.giveBack() })
+      noteFailure(this.#request, owner, { send: () => this.giveBack(), isOwed: true })
       report(this.#request, 'release-failed', { fence, durationMs, requests: timing.elapsed().requests, ...codeOf(error) })
       throw error
     }
@@ -309,7 +308,7 @@ export interface ReleasedAll {
  * process.on('SIGTERM', () => drain().then(() => releaseAll(store)).then(() => process.exit()))
  */
 export async function releaseAll(store: Store): Promise<ReleasedAll> {
-  repeatFailed(store)
+  repeatOwed(store)
   const outcomes = await Promise.allSettled([
     ...releasesThrough(store),
     ...[...heldThrough(store)].map((lock) => lock.giveBack()),

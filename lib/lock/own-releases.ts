@@ -27,35 +27,45 @@ export const releasesOf = ({ store, key }: LockRequest): Releases => [...(underW
 export const releasesThrough = (store: Store): Releases =>
   [...(underWay().get(store)?.values() ?? [])].flatMap((some) => [...some])
 
+/** It is sent again when it is in the way, not by a timer: that would outlive its invocation. */
 interface Failed {
-  readonly key: LockRequest['key']
-  /** By the monotonic clock, the lease has ended then. */
+  readonly send: () => Promise<void>
+  /** `releaseAll` is to send it. Not what may never have been granted: an outage leaves one of those for each call. */
+  isOwed: boolean
+  /** By the monotonic clock, its lease has ended then. */
   readonly untilMs: number
-  /** Notes its release, and another failure. */
-  readonly repeat: () => unknown
+  /** Kept after a success: a refusal that is on its way still names the owner. */
+  sent?: Promise<void> | undefined
 }
 
-const failed = (): WeakMap<Store, Set<Failed>> => registered('alonce.failed-releases')
+/** By their owners, the oldest first. */
+const failed = (): WeakMap<Store, Map<string, Failed>> => registered('alonce.failed-releases')
 
-export function noteFailure(store: Store, release: Failed): void {
-  const releases = failed().get(store) ?? new Set()
-  failed().set(store, releases.add(release))
-  const [oldest = release] = releases
+export function noteFailure({ store, leaseMs }: LockRequest, owner: string, release: Pick<Failed, 'send' | 'isOwed'>): void {
+  const releases = failed().get(store) ?? new Map<string, Failed>()
+  if (releases.has(owner)) return
+  failed().set(store, releases.set(owner, { ...release, untilMs: store.runtime.clock.monotonic() + leaseMs }))
+  const [oldest = owner] = releases.keys()
   if (releases.size > MAX_FAILED) releases.delete(oldest)
 }
 
-/**
- * Sends the failed releases of a lock again, or those of all locks; `false`: there were none. Only when they are in somebody's way: a timer
- * would outlive its invocation.
- */
-export function repeatFailed(store: Store, key?: Failed['key']): boolean {
-  const releases = failed().get(store)
-  if (!releases?.size) return false
-  const nowMs = store.runtime.clock.monotonic()
-  for (const release of releases) if (release.untilMs < nowMs) releases.delete(release)
-  const due = [...releases].filter((release) => key === undefined || release.key === key)
-  for (const release of due) if (releases.delete(release)) release.repeat()
-  return due.length > 0
+/** Sends this owner's release again, if it is one of ours that has failed. Never rejects. */
+export function repeatFailed(store: Store, owner: string): Promise<void> | undefined {
+  const release = failed().get(store)?.get(owner)
+  if (!release) return undefined
+  release.sent ??= release.send().catch(() => {
+    release.sent = undefined
+  })
+  return release.sent
+}
+
+/** Each once: a failure may lead to the next `releaseAll`. */
+export function repeatOwed(store: Store): void {
+  for (const [owner, release] of failed().get(store) ?? []) {
+    const isDue = release.isOwed && release.untilMs > store.runtime.clock.monotonic()
+    release.isOwed = false
+    if (isDue) void repeatFailed(store, owner)
+  }
 }
 
 /** Nobody holds what may have been granted to this owner, or waits in its place, so it need not stay until it ends. Never throws. */
@@ -64,14 +74,13 @@ export function takeBack(
   of: { readonly owner: string; readonly pending: boolean },
   onRequest: () => void,
 ): Promise<void> {
-  const { store, key, share, limit, leaseMs } = request
-  const untilMs = store.runtime.clock.monotonic() + leaseMs
+  const { store, key, share, limit } = request
   const send = async (): Promise<void> => {
     try {
       const timeoutMs = Math.max(MIN_TAKE_BACK_MS, limit.spareMs(TAKE_BACK_TIMEOUT_MS, readClock(store.runtime.clock)))
       await store.execute({ type: 'lock.release', key, hint: share && 'shared', ...of }, { timeoutMs, onRequest })
     } catch (error) {
-      noteFailure(store, { key, untilMs, repeat: () => noteRelease(request, send()) })
+      noteFailure(request, of.owner, { send, isOwed: false })
       report(request, 'release-failed', codeOf(error))
       throw error
     }

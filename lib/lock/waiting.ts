@@ -118,23 +118,34 @@ class Contender {
   }
 
   async #try(): Promise<Acquisition> {
-    const request = this.#request
-    const earlier = releasesOf(request)
+    const releases = releasesOf(this.#request)
     const first = this.#place ? await this.#readAndTry() : await this.#write()
     const { held } = first
-    if (!held) return first
-    const releases = repeatFailed(request.store, request.key) ? releasesOf(request) : earlier
-    const waits = held.because !== 'queue-full' && !isOwnGrant(held.holder) && this.#leftMs() > 0
+    const waits = held && held.because !== 'queue-full' && !isOwnGrant(held.holder) && this.#leftMs() > 0
     const outcome = waits ? await this.#wait(held) : first
-    return outcome.held && releases.length > 0 ? this.#tryAfter(releases, outcome.held) : outcome
+    return outcome.lock || this.#place || this.#request.waitMs >= OWN_RELEASE_MS
+      ? outcome
+      : this.#tryAfter(releases, outcome.held)
   }
 
-  /** The try may have overtaken these releases of its own process: the caller would skip its work, though nobody does that. */
-  async #tryAfter(releases: Releases, held: HeldByOther): Promise<Acquisition> {
-    const { limit, waitMs } = this.#request
-    if (this.#place || waitMs >= OWN_RELEASE_MS) return { held }
-    await Promise.race([Promise.allSettled(releases), this.#sleep(limit.spareMs(OWN_RELEASE_MS, this.#now()))])
-    return this.#isOver() ? { held } : this.#writeBehind(held)
+  /**
+   * The try may have overtaken releases of its own process, or met one that has failed: the caller would skip its work, though nobody
+   * does that.
+   */
+  async #tryAfter(overtaken: Releases, first: HeldByOther): Promise<Acquisition> {
+    const { store, limit } = this.#request
+    const untilMs = monotonic(this.#request) + limit.spareMs(OWN_RELEASE_MS, this.#now())
+    const repeated = new Set<string>()
+    for (let [held, releases] = [first, overtaken]; ; releases = []) {
+      const { owner } = held.holder
+      const again = repeated.has(owner) ? undefined : repeatFailed(store, owner)
+      if (again !== undefined) repeated.add(owner)
+      else if (releases.length === 0) return { held }
+      await Promise.race([Promise.allSettled([...releases, again]), this.#sleep(Math.max(0, untilMs - monotonic(this.#request)))])
+      const outcome = this.#isOver() ? { held } : await this.#writeBehind(held)
+      if (!outcome.held || this.#isOver() || monotonic(this.#request) >= untilMs) return outcome
+      held = outcome.held
+    }
   }
 
   #report(outcome: Acquisition): void {
@@ -151,6 +162,7 @@ class Contender {
     let backOff = startBackOff({ fence: first.fence, atMs: sinceMs })
     let outcome = await this.#stopOthersFromJoining(first)
     for (let left = this.#leftMs(); outcome.held && left > 0; left = this.#leftMs()) {
+      void repeatFailed(store, held.holder.owner)
       const fraction = store.runtime.random.fraction()
       const pause = pauseOf(backOff, held.holder, { now: store.now(), fraction })
       // If the holder does not renew its lease, the lock is free at its end, for a waiter in the queue too.

@@ -36,22 +36,60 @@ describe.each(['of a holder', 'of a grant whose answer was lost'])('a failed rel
     expect(locks.filter(Boolean)).toHaveLength(1)
     expect(wire.sent.slice(before).filter((type) => type === 'lock.release')).toHaveLength(1)
   })
+})
 
-  test('L21 is repeated by releaseAll, until it gets through', async () => {
-    const { world, memory, store, wire } = await afterOutage()
-    wire.cut()
-    expect(await world.run(releaseAll(store))).toMatchObject({ released: 0, failed: [{ code: 'STORE_UNAVAILABLE' }] })
-    wire.heal()
-    expect(await world.run(releaseAll(store))).toEqual({ released: 1, failed: [] })
-    expect(await memory.read(lockKey('k'))).toMatchObject({ holder: undefined })
-    expect(await world.run(releaseAll(store))).toEqual({ released: 0, failed: [] })
-  })
+test.each([
+  ['sends a failed release again', 0, 1],
+  ['leaves it alone after its lease', 61_000, 0],
+])('L21 releaseAll %s', async (_what, laterMs, released) => {
+  const { world, store, wire, options } = setUp()
+  await world.run(withLock(options, () => wire.cut()))
+  wire.heal()
+  await world.advance(laterMs)
+  expect(await world.run(releaseAll(store))).toEqual({ released, failed: [] })
+})
 
-  test('L21 is forgotten when its lease has ended', async () => {
-    const { world, store } = await afterOutage()
-    await world.advance(61_000)
-    expect(await world.run(releaseAll(store))).toEqual({ released: 0, failed: [] })
-  })
+test('L21 it does so once: a listener of beforeExit would never end', async () => {
+  const { world, store, wire, options } = setUp()
+  await world.run(withLock(options, () => wire.cut()))
+  expect(await world.run(releaseAll(store))).toMatchObject({ released: 0, failed: [{ code: 'STORE_UNAVAILABLE' }] })
+  expect(await world.run(releaseAll(store))).toEqual({ released: 0, failed: [] })
+  wire.heal()
+  expect(await world.run(tryAcquireLock(options))).toMatchObject({ fence: 2 })
+})
+
+test('L10 what is in nobody’s way is not sent again: after an outage that would be a storm', async () => {
+  const { world, memory, store, wire, options } = setUp()
+  await acquireLock({ ...options, store: memory })
+  wire.cut('drop-answer')
+  await world.run(Promise.allSettled([1, 2, 3].map(() => tryAcquireLock(options))))
+  wire.heal()
+  const before = wire.sent.length
+  await world.run(tryAcquireLock(options).then(() => releaseAll(store)))
+  expect(wire.sent.slice(before)).toEqual(['lock.acquire'])
+})
+
+test.each([
+  ['three permits for three callers', { limit: 3 }, { limit: 3 }, 3],
+  ['three readers for a writer', { mode: 'shared' }, {}, 1],
+] as const)('L18 failed releases make room one by one: %s', async (_what, former, next, callers) => {
+  const { world, store, wire, options } = setUp()
+  for (let i = 0; i < 3; i++) await acquireLock({ ...options, ...former })
+  wire.cut()
+  await world.run(releaseAll(store))
+  wire.heal()
+  const locks = await world.run(Promise.all(Array.from({ length: callers }, () => tryAcquireLock({ ...options, ...next }))))
+  expect(locks.filter(Boolean)).toHaveLength(callers)
+})
+
+test.each([false, true])('L10 a call that was waiting already repeats it too; fair: %s', async (fair) => {
+  const { world, wire, options } = setUp()
+  const lock = await acquireLock(options)
+  const next = acquireLock({ ...options, waitMs: 20_000, fair })
+  await world.advance(100)
+  wire.inject('drop-request', 'lock.release', 3)
+  void lock.release()
+  expect(await world.run(next)).toMatchObject({ fence: 2 })
 })
 
 test('L10 a release whose answer was lost leaves the next holder alone when it is repeated', async () => {
