@@ -135,3 +135,14 @@ test.each(['leader', 'follower'])('R19 a %s that restarts alone never names a me
   await fleet.run(100)
   expect([...named].join('')).toBe('abc'.replace(gone, ''))
 })
+
+test('R19 a change of members that was written and never committed does not count after a restart', async () => {
+  const fleet = await Fleet.of('abc')
+  const { lead } = fleet
+  fleet.loses = ({ type }) => type === 'MsgApp'
+  await joined(fleet, 'd')
+  for (const each of 'abcd') fleet.kill(each)
+  fleet.start(lead)
+  await fleet.run(100)
+  expect(fleet.hello(lead).group?.members.map(({ name }) => name)).toEqual([...'abc'])
+})
