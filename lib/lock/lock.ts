@@ -106,6 +106,8 @@ export class LeasedLock implements HeldLock {
   readonly #grant: LockGrant
   readonly #lease: Lease
   #released: Promise<void> | undefined
+  /** A release has failed. That another holds the lock by now is no news. */
+  #isLate = false
   /** The function or the block that it was taken for has ended. */
   #isDisposed = false
   /** When the release was first sent that has had no answer. */
@@ -175,12 +177,12 @@ export class LeasedLock implements HeldLock {
   }
 
   giveBack(): Promise<void> {
-    this.#lease.look()
     if (this.#lease.end === 'lost') return Promise.resolve()
     if (this.#released !== undefined) return this.#released
     // It is known before the signal aborts: a listener may ask for the lock, or call `releaseAll`.
     const { promise: released, resolve } = Promise.withResolvers<void>()
     this.#released = noteRelease(this.#request, released)
+    this.#lease.look()
     this.#lease.finish('released')
     resolve(this.#sendRelease())
     return released
@@ -256,13 +258,14 @@ export class LeasedLock implements HeldLock {
       if (outcome !== 'lost') {
         const reason = outcome === 'gone' ? outcome : undefined
         report(this.#request, 'released', { fence, durationMs, requests, reason })
-      } else if (this.#lease.end === 'released' || this.#lease.end === 'deadline') {
+      } else if (!this.#isLate && (this.#lease.end === 'released' || this.#lease.end === 'deadline')) {
         report(this.#request, 'lost', { fence, durationMs, requests, reason: 'lost', code: 'LEASE_LOST' })
       }
     } catch (error) {
       if (!isAlonceError(error) || error.maybeApplied !== false) this.#unansweredSinceMs = firstSentAtMs
       this.#released = undefined
-      noteFailure(this.#request, owner, { send: () => this.giveBack(), isOwed: true })
+      this.#isLate = true
+      noteFailure(this.#request, error, { owner, send: () => this.giveBack(), isOwed: true })
       report(this.#request, 'release-failed', { fence, durationMs, requests: timing.elapsed().requests, ...codeOf(error) })
       throw error
     }

@@ -1,3 +1,4 @@
+import { isAlonceError } from '../errors.ts'
 import { registered } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
@@ -12,6 +13,7 @@ const MIN_TAKE_BACK_MS = 100
 const underWay = (): WeakMap<Store, Map<string, Set<Promise<void>>>> => registered('alonce.releases')
 
 export function noteRelease({ store, key }: LockRequest, release: Promise<void>): Promise<void> {
+  forgetEnded(store)
   const locks = underWay().get(store) ?? new Map()
   const releases = locks.get(key) ?? new Set()
   const forget = (): unknown => releases.delete(release) && releases.size === 0 && locks.delete(key)
@@ -29,6 +31,7 @@ export const releasesThrough = (store: Store): Releases =>
 
 /** It is sent again when it is in the way, not by a timer: that would outlive its invocation. */
 interface Failed {
+  readonly owner: string
   readonly send: () => Promise<void>
   /** `releaseAll` is to send it. Not what may never have been granted: an outage leaves one of those for each call. */
   isOwed: boolean
@@ -41,12 +44,27 @@ interface Failed {
 /** By their owners, the oldest first. */
 const failed = (): WeakMap<Store, Map<string, Failed>> => registered('alonce.failed-releases')
 
-export function noteFailure({ store, leaseMs }: LockRequest, owner: string, release: Pick<Failed, 'send' | 'isOwed'>): void {
+export function noteFailure(
+  { store, leaseMs, share }: LockRequest,
+  error: unknown,
+  release: Pick<Failed, 'owner' | 'send' | 'isOwed'>,
+): void {
+  // The record is crowded. With more writes, and more workers let in, the other holders would lose their leases.
+  if (share && isAlonceError(error) && error.key) return
+  const { owner } = release
   const releases = failed().get(store) ?? new Map<string, Failed>()
   if (releases.has(owner)) return
   failed().set(store, releases.set(owner, { ...release, untilMs: store.runtime.clock.monotonic() + leaseMs }))
   const [oldest = owner] = releases.keys()
   if (releases.size > MAX_FAILED) releases.delete(oldest)
+}
+
+/** Each keeps its caller's listener in memory. */
+function forgetEnded(store: Store): void {
+  const releases = failed().get(store)
+  if (!releases?.size) return
+  const nowMs = store.runtime.clock.monotonic()
+  for (const [owner, { untilMs }] of releases) if (untilMs < nowMs) releases.delete(owner)
 }
 
 /** Sends this owner's release again, if it is one of ours that has failed. Never rejects. */
@@ -61,10 +79,11 @@ export function repeatFailed(store: Store, owner: string): Promise<void> | undef
 
 /** Each once: a failure may lead to the next `releaseAll`. */
 export function repeatOwed(store: Store): void {
+  forgetEnded(store)
   for (const [owner, release] of failed().get(store) ?? []) {
-    const isDue = release.isOwed && release.untilMs > store.runtime.clock.monotonic()
+    if (!release.isOwed) continue
     release.isOwed = false
-    if (isDue) void repeatFailed(store, owner)
+    void repeatFailed(store, owner)
   }
 }
 
@@ -80,7 +99,7 @@ export function takeBack(
       const timeoutMs = Math.max(MIN_TAKE_BACK_MS, limit.spareMs(TAKE_BACK_TIMEOUT_MS, readClock(store.runtime.clock)))
       await store.execute({ type: 'lock.release', key, hint: share && 'shared', ...of }, { timeoutMs, onRequest })
     } catch (error) {
-      noteFailure(request, of.owner, { send, isOwed: false })
+      noteFailure(request, error, { owner: of.owner, send, isOwed: false })
       report(request, 'release-failed', codeOf(error))
       throw error
     }

@@ -141,8 +141,10 @@ class Contender {
       const again = repeated.has(owner) ? undefined : repeatFailed(store, owner)
       if (again !== undefined) repeated.add(owner)
       else if (releases.length === 0) return { held }
-      await Promise.race([Promise.allSettled([...releases, again]), this.#sleep(Math.max(0, untilMs - monotonic(this.#request)))])
-      const outcome = this.#isOver() ? { held } : await this.#writeBehind(held)
+      const timeUp = this.#sleep(Math.max(0, untilMs - monotonic(this.#request)))
+      const settled = await Promise.race([Promise.allSettled([...releases, again]), timeUp])
+      if (this.#isOver() || (!settled && again !== undefined)) return { held }
+      const outcome = await this.#writeBehind(held)
       if (!outcome.held || this.#isOver() || monotonic(this.#request) >= untilMs) return outcome
       held = outcome.held
     }

@@ -1,6 +1,8 @@
-import { describe, expect, test } from 'vitest'
-import { acquireLock, releaseAll, tryAcquireLock, withLock } from '../../lib/index.ts'
+import { queryObjects } from 'node:v8'
+import { describe, expect, test, vi } from 'vitest'
+import { AlonceError, acquireLock, releaseAll, tryAcquireLock, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
+import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
 import { World } from '../support/world.ts'
@@ -8,9 +10,10 @@ import { World } from '../support/world.ts'
 function setUp() {
   const world = new World()
   const memory = memoryStore({ runtime: world.client() })
-  const store = faultyStore(memory, { runtime: world.client() })
+  const client = world.client()
+  const store = faultyStore(memory, { runtime: client })
   const options = { store, key: 'k', leaseMs: 60_000, onEvent: () => undefined }
-  return { world, memory, store, wire: store.wire, options }
+  return { world, client, memory, store, wire: store.wire, options }
 }
 
 describe.each(['of a holder', 'of a grant whose answer was lost'])('a failed release %s', (whose) => {
@@ -117,4 +120,59 @@ test('L10 a try from a listener of the signal waits for the release that has abo
   const next = new Promise((resolve) => lock.signal.addEventListener('abort', () => resolve(tryAcquireLock(options))))
   void lock.release()
   expect(await world.run(next)).toMatchObject({ fence: 2 })
+})
+
+test('L21 releaseAll from a listener waits for a release that finds the time over', async () => {
+  const { world, client, store, wire, options } = setUp()
+  const lock = await acquireLock({ ...options, timeoutMs: 1000 })
+  const all = new Promise((resolve) => lock.signal.addEventListener('abort', () => resolve(releaseAll(store))))
+  wire.inject('drop-request', 'lock.release', 1)
+  await client.suspend(2000)
+  void lock.release()
+  expect(await world.run(all)).toEqual({ released: 1, failed: [] })
+})
+
+test('L10 a repeated release that finds the next holder raises no alarm', async () => {
+  const { world, memory, store, options } = setUp()
+  const onEvent = vi.fn()
+  const lock = await acquireLock({ ...options, onEvent })
+  await world.advance(15_000)
+  vi.spyOn(store, 'execute').mockRejectedValueOnce(new AlonceError('STORE_UNAVAILABLE', 'Refused.', { maybeApplied: false }))
+  await lock.release()
+  await world.advance(50_000)
+  await acquireLock({ ...options, store: memory })
+  await world.run(releaseAll(store))
+  expect(onEvent.mock.calls.map(([{ event }]) => event)).toEqual(['acquired', 'release-failed'])
+})
+
+test('L10 no write follows a repeated release that hangs: it would use up the invocation', async () => {
+  const { world, client, store, wire, options } = setUp()
+  await world.run(withLock(options, () => wire.cut()))
+  wire.heal()
+  const execute = store.execute.bind(store)
+  const spy = vi.spyOn(store, 'execute').mockImplementationOnce(execute)
+  spy.mockImplementationOnce((...sent) => sleep(client.timer, 3000).then(() => execute(...sent)))
+  expect(await world.run(tryAcquireLock(options))).toBeUndefined()
+  expect(spy.mock.calls.map(([{ type }]) => type)).toEqual(['lock.acquire', 'lock.release'])
+})
+
+test('after its lease, the next release lets go of a failed one, and of what its listener holds', async () => {
+  const { world, wire, options } = setUp()
+  class Request {
+    readonly onEvent = () => void this
+  }
+  await world.run(withLock({ ...options, onEvent: new Request().onEvent }, () => wire.cut()))
+  wire.heal()
+  await world.advance(61_000)
+  await world.run(withLock({ ...options, key: 'other' }, () => undefined))
+  expect(queryObjects(Request, { format: 'count' })).toBe(0)
+})
+
+test('L18 a permit that a crowd has kept from its release is left to its lease: more writes would keep renewals out', async () => {
+  const { world, store, options } = setUp()
+  const permit = { ...options, limit: 2 }
+  const lock = await acquireLock({ ...permit, weight: 2 })
+  vi.spyOn(store, 'execute').mockRejectedValueOnce(new AlonceError('STORE_UNAVAILABLE', 'Busy.', { key: lockKey('k') }))
+  await lock.release()
+  expect(await world.run(tryAcquireLock(permit))).toBeUndefined()
 })
