@@ -62,9 +62,10 @@ export async function ls(session: Session, name: string | undefined, options: Ls
   return STATUS.done
 }
 
-function prefixFor(name: string | undefined, { kind }: LsOptions): string {
+function prefixFor(name: string | undefined, { kind, state }: LsOptions): string {
   if (name === undefined) return kind === undefined ? '' : `${kind}/`
-  return prefixOf(kind === 'once' && !name.startsWith('once/') ? `once/${name}` : name)
+  const isOperation = kind === undefined ? state?.every((one) => one === 'stuck') : kind === 'once'
+  return prefixOf(isOperation && !name.startsWith('once/') ? `once/${name}` : name)
 }
 
 interface Filter {

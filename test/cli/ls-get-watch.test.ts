@@ -56,6 +56,11 @@ describe.skipIf(dynamodbMissing).concurrent('alonce ls', () => {
     expect(status).toBe(0)
   })
 
+  test('takes a name for an operation’s when it is asked for what is stuck: no lock ever is', async () => {
+    const cli = await cliWithRecords()
+    expect(statesOf(await cli.json<Listed>('ls', 'charge/', '--state', 'stuck'))).toEqual({ 'once/charge/3': 'stuck' })
+  })
+
   test('filters by kind, by the beginning of the key, and by state', async () => {
     const cli = await cliWithRecords()
     const [all, locks, charges, states] = await Promise.all([

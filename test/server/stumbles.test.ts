@@ -143,3 +143,8 @@ test.each([
 ])('the host %s looks for itself in %s', (name, list, own) => {
   expect(addressesAt(serverSettings({ name, members: list.split(','), secret: SECRET }), 7420).told).toEqual(own)
 })
+
+test('doctor warns of a single voter behind several addresses, as recover leaves it', async () => {
+  const store = `raft://${(await embedded()).address},${await newAddress()}`
+  expect((await alonce(['doctor', '--store', store])).out).toMatch(/warning +raft.members +voters: 1 of 1/)
+})

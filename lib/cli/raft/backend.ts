@@ -58,7 +58,7 @@ async function diagnose(endpoints: readonly Endpoint[]): Promise<readonly Findin
     return [
       { check: 'raft.server', severity: status !== 'ready' ? 'error' : problem ? 'warning' : 'ok', found: problem ?? 'ready' },
       { check: 'raft.disk', severity: remedy ? 'warning' : 'ok', found: `${megabytes(freeBytes)} free in ${data}`, remedy },
-      ...(members.length > 1 ? [reserveOf(members)] : []),
+      ...(members.length > 1 || endpoints.length > 1 ? [reserveOf(members)] : []),
       ...(certificateEndsAtMs === undefined ? [] : [certificateUntil(certificateEndsAtMs)]),
     ]
   } catch (error) {
