@@ -1,4 +1,4 @@
-import { isNativeError } from 'node:util/types'
+import { isMap, isNativeError, isSet } from 'node:util/types'
 import { isPlain, readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { isPromise } from '../events.ts'
@@ -183,7 +183,7 @@ function refuseHollow(name: string, value: unknown): unknown {
 export function isHollow(value: object, mayBeEmpty = false): boolean {
   if (Array.isArray(value) || ArrayBuffer.isView(value)) return false
   if (isPlain(value)) return Object.hasOwn(value, Symbol.asyncIterator)
-  if (isNativeError(value) || isPromise(value)) return true
+  if (isNativeError(value) || isPromise(value) || isMap(value) || isSet(value)) return true
   if ([Symbol.asyncIterator, 'pipe', 'bodyUsed'].some((name) => name in value)) return true
   if (mayBeEmpty && Reflect.ownKeys(value).length === 0) return inheritsMembers(value)
   return Object.values(value).every((member) => typeof member === 'function')

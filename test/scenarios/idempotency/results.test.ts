@@ -111,6 +111,8 @@ describe.each(backends)('results on $name', (backend) => {
   test.each<[string, unknown]>([
     ['a Set', { set: new Set([1]) }],
     ['a Map', new Map([[1, 2]])],
+    ['a Map with a member', Object.assign(new Map([[1, 2]]), { currency: 'EUR' })],
+    ['a Set with a member', Object.assign(new Set([1]), { currency: 'EUR' })],
     ['an Error', [new Error('declined')]],
     ['an Error with members', Object.assign(new Error('declined'), { code: 1 })],
     ['a Response', new Response('x')],
