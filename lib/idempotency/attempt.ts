@@ -300,8 +300,8 @@ export class Attempt {
     try {
       const { startedAt } = timing
       const options = { sentAt: startedAt, timeoutMs: limit.requestMs(startedAt), ...timing.options }
-      const { retainMs } = plan
-      const { outcome } = await plan.store.execute({ type: 'once.abandon', key, owner, retainMs, pending, error }, options)
+      const command = { type: 'once.abandon', key, owner, retainMs: plan.retainMs, pending, error } as const
+      const { outcome } = await lease.fromOrigin(() => plan.store.execute(command, options))
       if (outcome === 'lost') lease.lose('lost')
       else this.#report('abandoned', timing, { code, reason: outcome === 'abandoned' ? undefined : outcome })
     } catch (error) {
@@ -389,8 +389,7 @@ class Handle implements OwnedOperation {
 }
 
 function checkedMs(ms: number, plan: Plan): number {
-  const { minLeaseMs } = plan.store.capabilities
   // No less than the lease: the next renewal counts on that.
-  if (ms >= minLeaseMs && ms <= MAX_LEASE_MS) return Math.max(Math.ceil(ms), plan.leaseMs)
-  throw new AlonceError('CONFIG_INVALID', `extend(ms) takes ${minLeaseMs} to ${MAX_LEASE_MS} milliseconds.`, { option: 'ms' })
+  if (ms >= 0 && ms <= MAX_LEASE_MS) return Math.max(Math.ceil(ms), plan.leaseMs)
+  throw new AlonceError('CONFIG_INVALID', `extend(ms) takes 0 to ${MAX_LEASE_MS} milliseconds.`, { option: 'ms' })
 }

@@ -30,7 +30,7 @@ export interface Operation {
    */
   downstreamKey(name: string): string
   /**
-   * Makes the lease last at least `ms` from now, as far as `timeoutMs` and the invocation go.
+   * Makes the lease last at least `ms` (0 to a day) from now, as far as `timeoutMs` and the invocation go.
    *
    * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `STORE_UNAVAILABLE`
    */

@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks'
 import { type ErrorCode, isAlonceError } from '../errors.ts'
 import type { Lost, SendOptions, Uncertain } from '../records/command.ts'
 import type { ClockReading } from '../records/time.ts'
@@ -79,6 +80,8 @@ export class Lease {
   /** Made when somebody asks for the signal: most leases end unwatched, and an `AbortSignal` and an error's stack cost more than the rest. */
   #controller: AbortController | undefined
   #isSilent = false
+  /** Only until its end: else each turn of a job would keep all earlier ones in memory. */
+  #origin: AsyncResource | undefined = new AsyncResource('alonce')
 
   constructor(held: Held, { expiresAtMs, sentAt, answeredAt }: Grant) {
     this.#held = held
@@ -87,6 +90,11 @@ export class Lease {
     // From when it was sent: an answer that took its time brings the renewal forward.
     this.#renewAt = later(sentAt, held.leaseMs / 3)
     this.#arm(answeredAt)
+  }
+
+  /** Sends in the async context of the grant: a client may choose a tenant's database by that, and the code may have entered another. */
+  fromOrigin<R>(send: () => R): R {
+    return this.#origin ? this.#origin.runInAsyncScope(send) : send()
   }
 
   /** Why it is over; `undefined` while it is not. */
@@ -239,6 +247,7 @@ export class Lease {
     if (isEarly(end) && !this.#isPaused) this.#isSilent = false
     this.#letGo()
     this.#end = end
+    this.#origin = undefined
     if (end === 'expired') this.#reportLoss(end)
     this.#held.onEnd?.()
     if (!this.#isSilent) this.#controller?.abort(this.endedError())
@@ -275,7 +284,7 @@ export class Lease {
     const timeoutMs = limit.requestMs(startedAt)
     try {
       const options = { resent, firstSentAtMs, timeoutMs, sentAt: startedAt, ...timing.options }
-      this.#take(await this.#held.renew(asked, options), timing)
+      this.#take(await this.fromOrigin(() => this.#held.renew(asked, options)), timing)
     } catch (error) {
       if (!(error instanceof LeaseEndedError)) this.#postpone(error, firstSentAtMs, timing)
       throw error

@@ -113,10 +113,11 @@ describe('the seam for middleware', () => {
     expect(await s.record()).toMatchObject({ status: 'in-progress', attempt: 2 })
   })
 
-  test('extend takes the store’s leases only', async () => {
+  test('extend takes up to a day, and less than the store’s least lease too: the function may have charged by then', async () => {
     const s = seam()
     const { handle } = running(await s.begin())
-    for (const ms of [0, Number.NaN, 86_400_001])
+    await expect(handle.extend(0)).resolves.toBeUndefined()
+    for (const ms of [-1, Number.NaN, 86_400_001])
       await expect(async () => handle.extend(ms)).rejects.toMatchObject({ option: 'ms' })
   })
 })
