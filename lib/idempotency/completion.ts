@@ -59,7 +59,7 @@ export class Completion {
     } catch (error) {
       if (error instanceof InvariantError) throw error
       if (isAlonceError(error, 'RESULT_TOO_LARGE') && !this.#code) return 'too-large'
-      if (bytes >= LARGE_BYTES && (await this.#isNoted(command))) return this.report('completed')
+      if (bytes >= LARGE_BYTES && (await lease.fromOrigin(() => this.#isNoted(command)))) return this.report('completed')
       this.#claim.report('completion-failed', { ...this.#timing.elapsed(), code: isAlonceError(error) ? error.code : undefined })
       // The caller gets its answer now. A completion that arrives later still spares the next one another run.
       this.#isLate = true
