@@ -193,8 +193,8 @@ export class Attempt {
 
   /** Not that of another payload, for which the key was used after this attempt's record had expired, or was forgotten. */
   async #completedRecord(): Promise<OnceRecord | undefined> {
-    const { call } = this.claim
-    const record = await call.plan.store.read(call.key).catch(() => undefined)
+    const { call, lease } = this.claim
+    const record = await lease.fromOrigin(() => call.plan.store.read(call.key)).catch(() => undefined)
     return record?.kind === 'once' && record.status === 'completed' && !differs(record, call) ? record : undefined
   }
 

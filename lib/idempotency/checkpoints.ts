@@ -228,11 +228,11 @@ export class Checkpoints {
   }
 
   #execute(name: string, value: string, options: SendOptions): Promise<Replies['once.checkpoint']> {
-    const { call, owner, started, lease } = this.#claim
+    const { call, owner, started } = this.#claim
     const { plan, key } = call
     // A record that is held, or was once forgotten, outlives its retention.
     const retainMs = plan.hold || started.epoch ? undefined : plan.retainMs
-    return lease.fromOrigin(() => plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options))
+    return plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options)
   }
 
   /** After an attempt that has failed or was stopped: no result will make up for them. A shutdown waits as for a late result. */

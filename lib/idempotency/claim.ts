@@ -108,6 +108,7 @@ export class Claim {
 
   report(event: OnceEventName, details: Details): void {
     const { fence, attempt } = this.started
+    if (event === 'completed' || event === 'abandoned') this.lease.forgetOrigin()
     this.call.report(event, { fence, attempt, ...details })
   }
 
@@ -145,7 +146,7 @@ export class Delivery<R> {
     this.#claim = claim
     this.#runtime = claim.call.plan.store.runtime
     this.#timing = timing
-    this.#send = send
+    this.#send = (options) => claim.lease.fromOrigin(() => send(options))
     this.#firstSentAtMs = claim.call.plan.store.now(timing.startedAt).latest
   }
 

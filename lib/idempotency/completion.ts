@@ -49,7 +49,7 @@ export class Completion {
     if (transferMs > plan.leaseMs) await lease.renew(transferMs).catch(() => undefined) // the completion finds out
     lease.pause()
     const command = { type: 'once.complete', key, owner, result: { ...result, traceparent }, retainMs: plan.retainMs } as const
-    const delivery = new Delivery(this.#claim, this.#timing, (options) => lease.fromOrigin(() => this.#send(command, options)))
+    const delivery = new Delivery(this.#claim, this.#timing, (options) => this.#send(command, options))
     try {
       // Lambda freezes the process after the answer, and nothing is sent on. Nor is a large result, if its note gets through.
       const isSmall = bytes < LARGE_BYTES

@@ -80,7 +80,6 @@ export class Lease {
   /** Made when somebody asks for the signal: most leases end unwatched, and an `AbortSignal` and an error's stack cost more than the rest. */
   #controller: AbortController | undefined
   #isSilent = false
-  /** Only until its end: else each turn of a job would keep all earlier ones in memory. */
   #origin: AsyncResource | undefined = new AsyncResource('alonce')
 
   constructor(held: Held, { expiresAtMs, sentAt, answeredAt }: Grant) {
@@ -95,6 +94,11 @@ export class Lease {
   /** Sends in the async context of the grant: a client may choose a tenant's database by that, and the code may have entered another. */
   fromOrigin<R>(send: () => R): R {
     return this.#origin ? this.#origin.runInAsyncScope(send) : send()
+  }
+
+  /** The store has taken the last write. Else each turn of a job would keep all earlier ones in memory. */
+  forgetOrigin(): void {
+    this.#origin = undefined
   }
 
   /** Why it is over; `undefined` while it is not. */
@@ -247,7 +251,6 @@ export class Lease {
     if (isEarly(end) && !this.#isPaused) this.#isSilent = false
     this.#letGo()
     this.#end = end
-    this.#origin = undefined
     if (end === 'expired') this.#reportLoss(end)
     this.#held.onEnd?.()
     if (!this.#isSilent) this.#controller?.abort(this.endedError())

@@ -253,7 +253,9 @@ export class LeasedLock implements HeldLock {
     const resent = this.#unansweredSinceMs !== undefined
     try {
       const sending = { resent, firstSentAtMs, timeoutMs: limit.requestMs(startedAt), sentAt: startedAt, ...timing.options }
-      const { outcome } = await store.execute({ type: 'lock.release', key, owner, hint, pending, label }, sending)
+      const command = { type: 'lock.release', key, owner, hint, pending, label } as const
+      const { outcome } = await this.#lease.fromOrigin(() => store.execute(command, sending))
+      this.#lease.forgetOrigin()
       const { requests } = timing.elapsed()
       if (outcome !== 'lost') {
         const reason = outcome === 'gone' ? outcome : undefined

@@ -49,7 +49,7 @@ export function noteFailure(
   error: unknown,
   release: Pick<Failed, 'owner' | 'send' | 'isOwed'>,
 ): void {
-  // The record is crowded. With more writes, and more workers let in, the other holders would lose their leases.
+  // The record is crowded. With more writes, more calls would fail.
   if (share && isAlonceError(error) && error.key) return
   const { owner } = release
   const releases = failed().get(store) ?? new Map<string, Failed>()

@@ -168,7 +168,7 @@ test('after its lease, the next release lets go of a failed one, and of what its
   expect(queryObjects(Request, { format: 'count' })).toBe(0)
 })
 
-test('L18 a permit that a crowd has kept from its release is left to its lease: more writes would keep renewals out', async () => {
+test('L18 a permit that a crowd has kept from its release is left to its lease', async () => {
   const { world, store, options } = setUp()
   const permit = { ...options, limit: 2 }
   const lock = await acquireLock({ ...permit, weight: 2 })

@@ -1,3 +1,4 @@
+import { idempotentBatch } from 'alonce/batch'
 import { expect, test } from 'vitest'
 import { makeIdempotent, makeLocked } from '../../lib/index.ts'
 import { fetchIdempotency } from '../../lib/middleware/http/fetch.ts'
@@ -16,12 +17,23 @@ const remote = (calls: string[], path: string): Remote =>
 const store = memoryStore()
 const http = { store, operation: 'pay', scope: () => 'customer' }
 const context = { awsRequestId: 'request', getRemainingTimeInMillis: () => 30_000 }
+const message = {
+  eventSource: 'aws:sqs',
+  eventSourceARN: 'arn:aws:sqs:eu-west-1:1:payments',
+  messageId: 'm',
+  body: '',
+  attributes: { ApproximateReceiveCount: '1' },
+}
 
 test.each<[string, (method: Remote) => Promise<unknown>]>([
   ['makeIdempotent', (method) => makeIdempotent(method, { store, operation: 'pay', key: () => 1 })()],
   ['makeLocked', (method) => makeLocked(method, { store, key: 'account' })({ cents: 5 })],
   ['fetchIdempotency', (method) => fetchIdempotency(method, http)(new Request('http://shop.example/'))],
   ['httpIdempotency', (method) => httpIdempotency(method, http)({ httpMethod: 'GET', path: '/', headers: {} }, context)],
+  [
+    'idempotentBatch',
+    (method) => idempotentBatch(method, { store, operation: 'batch', key: () => 1 })({ Records: [message] }, context),
+  ],
 ])('%s calls the method of an RPC client, and nothing else of it', async (_entrance, call) => {
   const calls: string[] = []
   await call(remote(calls, 'pay'))
