@@ -109,6 +109,22 @@ export class Connections {
   }
 }
 
+/** As much of Node's `ClientRequest` as we use. */
+export interface HttpRequest {
+  readonly socket?: object
+  shouldKeepAlive: boolean
+}
+
+const failing = new WeakSet<object>()
+
+/** The agent takes the connection that was used last, so every retry would go to the same sick host. Two failures in a row end it. */
+export function noteHealth(request: HttpRequest | undefined, isWell: boolean): void {
+  if (!request?.socket) return
+  if (isWell) failing.delete(request.socket)
+  else if (failing.has(request.socket)) request.shouldKeepAlive = false
+  else failing.add(request.socket)
+}
+
 const shared = new WeakMap<object, Connections>()
 
 /** Stores that have the same client stand in one line from the start: each would take all its sockets for its own. */

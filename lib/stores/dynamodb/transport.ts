@@ -2,7 +2,7 @@ import { DynamoDBClient, type DynamoDBClientConfig } from '@aws-sdk/client-dynam
 import type { Call } from '../call.ts'
 import { longest, readClock } from '../server-clock.ts'
 import { MAX_AGE_MS, type TableClock } from './clock.ts'
-import { type Connections, connectionsOf, type HttpHandler } from './connections.ts'
+import { type Connections, connectionsOf, type HttpHandler, type HttpRequest, noteHealth } from './connections.ts'
 import type { CommandSender, Settings } from './options.ts'
 
 /** New credentials that take longer are taken for lost. */
@@ -68,9 +68,10 @@ export class RequestLog {
     const result = await request()
     this.isBroken = false
     const received = call.onAnswer()
-    const { statusCode = 0, headers = {} } = (result.response ?? {}) as RawResponse
+    const { statusCode = 0, headers = {}, body } = (result.response ?? {}) as RawResponse
     this.isForeign = header(headers, 'x-amzn-requestid') === undefined
     const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
+    noteHealth(body?.req, isAnswered)
     this.#isRefused = isAnswered && statusCode >= 300
     if (isAnswered) this.#clock.observe({ stampMs: Date.parse(header(headers, 'date') ?? ''), sent, received })
     return result
@@ -83,6 +84,7 @@ interface HandlerResult {
 
 interface RawResponse {
   readonly statusCode?: number
+  readonly body?: { readonly req?: HttpRequest }
   readonly headers?: { readonly [name: string]: string }
 }
 

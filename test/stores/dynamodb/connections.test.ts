@@ -272,3 +272,23 @@ describe('a process that has stood still', () => {
     server.close()
   })
 })
+
+describe.each(clients)('%s, on real sockets', (_name, clientOptions) => {
+  test.each([
+    ['leaves a connection that keeps answering with errors', [500, 500, 500], 2],
+    ['keeps one that has an error now and then', [500, 200, 500, 200], 1],
+  ])('I48 %s', async (_what, statuses, connections) => {
+    const sockets: Socket[] = []
+    let served = 0
+    const server = createServer((request, response) => {
+      const status = request.resume().socket === sockets[0] ? statuses[served++] : undefined
+      response.writeHead(status ?? 200, { 'x-amzn-requestid': 'id' }).end('{}')
+    }).on('connection', (socket) => sockets.push(socket))
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    onTestFinished(() => server.close().closeAllConnections())
+    const config = { region: 'eu-central-1', endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, credentials }
+    const store = dynamodbStore({ tableName: 'alonce', requestTimeoutMs: 10_000, ...clientOptions(config) })
+    for (const key of ['a', 'b']) await store.read(lockKey(key))
+    expect(sockets).toHaveLength(connections)
+  })
+})
