@@ -1,13 +1,14 @@
 import type { Timer } from '../../runtime.ts'
 import { type Endpoint, endpointAt } from './endpoint.ts'
 import { KnownCluster } from './known-cluster.ts'
-import { type Link, NO_BODY, type RequestKind } from './protocol.ts'
+import { type Link, NO_BODY, type Outcome, type RequestKind } from './protocol.ts'
 import { SocketLink } from './socket-link.ts'
 
 const LOOK_EVERY_MS = 50
 /** So the others are asked after 250 ms of silence at the latest. */
 const SILENT_LOOKS = 4
 const PROBE_MS = 2000
+const TWINS_MS = 2000
 
 /**
  * Sends everything to the member that it takes for the leader. When that one refuses, fails or is silent, all others are asked for the
@@ -20,7 +21,10 @@ export class ClusterLink implements Link {
   readonly #cluster: KnownCluster
   readonly #links = new Map<string, SocketLink>()
   readonly #probed = new Set<SocketLink>()
+  /** Their last answers were that they do not lead. */
+  readonly #followers = new Set<SocketLink>()
   #leader: SocketLink
+  #seeksTwins = false
   #isLooking = false
 
   constructor(given: readonly [Endpoint, ...Endpoint[]], timer: Timer) {
@@ -48,6 +52,7 @@ export class ClusterLink implements Link {
     if (kind === 'wait') return link.send(kind, body, done)
     if (!this.#isLooking && this.hasOthers) this.#look(link.heard, 0)
     return link.send(kind, body, (answer) => {
+      this.#note(link, answer.outcome)
       if (answer.outcome !== 'done' && link === this.#leader) this.#search()
       done(this.#cluster.weigh(link.name, answer))
     })
@@ -88,6 +93,7 @@ export class ClusterLink implements Link {
     link.send('read', NO_BODY, (answer) => {
       const { outcome } = this.#cluster.weigh(link.name, answer)
       cancel()
+      this.#note(link, outcome)
       this.#probed.delete(link)
       const former = this.#leader
       // One member may have two addresses.
@@ -95,6 +101,24 @@ export class ClusterLink implements Link {
       this.#leader = link
       former.reset(new Error('Another member leads'))
     })
+  }
+
+  #note(link: SocketLink, outcome: Outcome | 'unanswered'): void {
+    if (outcome === 'not-leader') this.#followers.add(link)
+    else this.#followers.delete(link)
+    if (outcome !== 'not-leader' || this.#seeksTwins) return
+    this.#seeksTwins = true
+    this.#timer.after(TWINS_MS, () => this.#dropTwins(), 'background')
+  }
+
+  /** Of two connections to one follower, either may have been made by a stale name, which is the leader's by now. They take turns. */
+  #dropTwins(): void {
+    this.#seeksTwins = false
+    for (const link of this.#followers) {
+      if (!link.member || ![...this.#followers].some((other) => other !== link && other.member === link.member)) continue
+      this.#followers.delete(link)
+      link.reset(new Error('Two addresses lead to one member'))
+    }
   }
 
   #linkTo(address: string): SocketLink {
