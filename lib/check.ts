@@ -211,3 +211,11 @@ export function refuseFramework({ length }: { readonly length: number }, args: r
   if (typeof args[1] === 'function' || (isObject(args[0]) && 'write' in args[0])) refuseServerResponse([args[0]], 'sendMetadata')
   if (isObject(args[2]) && 'getRemainingTimeInMillis' in args[2]) refuseServerResponse([args[1]], 'setContentType')
 }
+
+/** In sloppy code a missing `this` is the global object, whose members are the same for all callers. */
+export const noThis = (option: string): object =>
+  new Proxy(noThis, {
+    get() {
+      throw configInvalid(option, 'must be a function of the arguments, without this.')
+    },
+  })

@@ -816,3 +816,13 @@ test('a promise is not given to a codec for a result', async () => {
   const codec = { id: 'own', encode: (value: unknown) => Buffer.from(JSON.stringify(value)), decode: () => 1 }
   await expect(storedValue(Promise.resolve(1), codec, 100)).rejects.toMatchObject({ code: 'RESULT_NOT_SERIALIZABLE' })
 })
+
+test.each(['key', 'scope', 'fingerprint'])(
+  'a %s that reads `this` is refused: in sloppy code all objects would be one',
+  async (option) => {
+    const bill = vi.fn((_: Payment) => 1)
+    const customer = { id: 'ann', bill: makeIdempotent(bill, { ...own(), [option]: new Function('return this.id + ":may"') }) }
+    await expect(customer.bill(p1)).rejects.toEqual(configInvalid(option))
+    expect(bill).not.toHaveBeenCalled()
+  },
+)
