@@ -27,6 +27,8 @@ export interface LsOptions {
 
 /** The states that are listed by default. */
 const DEFAULT_STATES: readonly State[] = ['held', 'running', 'expired', 'stuck']
+/** No lock has these. */
+const OF_OPERATIONS: readonly State[] = ['running', 'stuck', 'completed']
 
 type Row = RecordView | { readonly key: string; readonly state: 'unreadable'; readonly code: string }
 
@@ -59,12 +61,14 @@ export async function ls(session: Session, name: string | undefined, options: Ls
     table(session, rows, { now: now.latest, wide: options.wide === true }),
   )
   if (!session.json) session.note(footer(listing, backend.description))
+  if (rows.length === 0 && !options.kind && query.prefix.startsWith('lock/') && !name?.startsWith('lock/'))
+    session.note('Only locks were searched. For operations, add --kind once')
   return STATUS.done
 }
 
 function prefixFor(name: string | undefined, { kind, state }: LsOptions): string {
   if (name === undefined) return kind === undefined ? '' : `${kind}/`
-  const isOperation = kind === undefined ? state?.every((one) => one === 'stuck') : kind === 'once'
+  const isOperation = kind === undefined ? state?.every((one) => OF_OPERATIONS.includes(one)) : kind === 'once'
   return prefixOf(isOperation && !name.startsWith('once/') ? `once/${name}` : name)
 }
 

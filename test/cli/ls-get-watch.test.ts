@@ -59,6 +59,12 @@ describe.skipIf(dynamodbMissing).concurrent('alonce ls', () => {
   test('takes a name for an operation’s when it is asked for what is stuck: no lock ever is', async () => {
     const cli = await cliWithRecords()
     expect(statesOf(await cli.json<Listed>('ls', 'charge/', '--state', 'stuck'))).toEqual({ 'once/charge/3': 'stuck' })
+    expect((await cli.json<Listed>('ls', 'charge/', '--state', 'stuck', 'running')).records).toHaveLength(2)
+  })
+
+  test('says so when it has taken a name for a lock’s, and found nothing', async () => {
+    const cli = await cliWithRecords()
+    expect((await cli.run('ls', 'charge/')).err).toContain('For operations, add --kind once')
   })
 
   test('filters by kind, by the beginning of the key, and by state', async () => {
