@@ -43,14 +43,14 @@ const SPARED_CONNECTIONS = 3
 const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|MASTERDOWN|^MOVED /.test(error.message)
 
 /**
- * Tells of each error whether to connect anew. A primary that has not heard of its successor says NOREPLICAS under `min-replicas-to-write`.
- * But so does one whose replica is only away, and leaving it breaks the other requests: so at most once in `pauseMs`.
+ * Tells of each error whether to connect anew. A primary that has not heard of its successor says NOREPLICAS under `min-replicas-to-write`,
+ * or LOADING after a restart. But so does one that has no successor, and leaving it breaks the other requests: so at most once in `pauseMs`.
  */
 function leaving(pauseMs: number): (error: unknown) => boolean {
   let leftAtMs = Number.NEGATIVE_INFINITY
   return (error) => {
     const nowMs = systemRuntime.clock.monotonic()
-    if (!String(error).includes('NOREPLICAS') || nowMs - leftAtMs < pauseMs) return isDemoted(error)
+    if (!/NOREPLICAS|LOADING/.test(String(error)) || nowMs - leftAtMs < pauseMs) return isDemoted(error)
     leftAtMs = nowMs
     return true
   }
@@ -265,6 +265,7 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
     retryStrategy: () => null,
     connectTimeout: timeoutMs,
     socketTimeout: timeoutMs,
+    maxLoadingRetryTime: 250,
   })
   const mustLeave = leaving(timeoutMs)
   let broken: unknown
@@ -273,7 +274,13 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
     // It would go on in database 0, among the records of others.
     if ((error as { command?: { name: string } }).command?.name === 'select') redis.disconnect()
   })
-  redis.on('connect', () => redis.stream.unref())
+  redis.on('connect', () => {
+    const stream = redis.stream.unref()
+    // It would wait for as long as the server loads its data, and the address may lead to a successor by then.
+    const leave = (): unknown =>
+      redis.status === 'connect' && stream.destroy(new Error('Redis is not ready. It may be loading its data'))
+    stream.once('close', systemRuntime.timer.after(3 * timeoutMs, leave, 'background'))
+  })
   redis.on('connecting', () => {
     broken = undefined
   })

@@ -346,6 +346,33 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
     network.close()
   })
 
+  test('both clients of Redis, if it was started again and loads its data', async () => {
+    const former = await startRedis(['--key-load-delay', '5000', '--loading-process-events-interval-bytes', '1024'])
+    onTestFinished(() => former.stop())
+    const filler = (await withIoredis(former.url, 60_000)) ?? notInstalled('Redis', 'ioredis')
+    await filler.client.sendCommand([
+      'EVAL',
+      "for i = 1, 60000 do redis.call('set', i, i .. ARGV[1]) end",
+      '0',
+      'abcdefghijklmnopqrstuvwxyz',
+    ])
+    await filler.client.sendCommand(['BGREWRITEAOF'])
+    await expect.poll(() => filler.client.sendCommand(['INFO'])).toContain('aof_rewrite_in_progress:0')
+    await filler.close()
+    await former.kill()
+    await former.start()
+    for (const connected of [withIoredis, withNodeRedis]) {
+      const to = new URL(former.url)
+      const network = await silentNetwork(to)
+      const { client, close } = (await connected(network.url, 1000)) ?? notInstalled('Redis', 'both')
+      onTestFinished(() => close().then(() => network.close()))
+      const store = rowStore(redisRows({ client, prefix: 'by-url:' }), { totalTimeoutMs: 1000 })
+      await expect(store.read(lockKey('none'))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+      to.port = new URL(serverUrl('redis')).port
+      await expect.poll(() => store.read(lockKey('none'))).toBeUndefined()
+    }
+  })
+
   test.each([
     ['ioredis', withIoredis],
     ['redis', withNodeRedis],
