@@ -70,7 +70,7 @@ export function oneBeliever(played: readonly Played[]): void {
     if (ENDINGS.has(command.type)) believers.delete(command.owner)
     const next = isHandOver(step) && after?.kind === 'lock' ? after.holder : undefined
     if (next) {
-      assert(goTogether(believers, undefined, step.trueMs), `handed over while another believed: ${tell(step)}`)
+      check(step, goTogether(believers, undefined, step.trueMs), 'handed over while another believed')
       believers.set(next.owner, { untilMs: next.expiresAtMs, share: undefined })
       granted.delete(next.owner)
     }
@@ -78,7 +78,7 @@ export function oneBeliever(played: readonly Played[]): void {
     const share = granted.get(command.owner)
     if (isGrant(step)) {
       believers.delete(command.owner)
-      assert(goTogether(believers, share, step.trueMs), `${command.owner} was granted while another believed: ${tell(step)}`)
+      check(step, goTogether(believers, share, step.trueMs), `${command.owner} was granted while another believed`)
     }
     if ('expiresAtMs' in reply && reply.outcome !== 'in-progress')
       believers.set(command.owner, { untilMs: reply.expiresAtMs, share })
@@ -104,8 +104,8 @@ export function poolsAddUp(played: readonly Played[]): void {
       pool.weight,
       `the sum is wrong: ${tell(step)}`,
     )
-    assert(pool.weight <= (pool.limit ?? Number.POSITIVE_INFINITY), `more than the limit: ${tell(step)}`)
-    assert(!step.after.holder || members.length === 0, `held alone, and shared: ${tell(step)}`)
+    check(step, pool.weight <= (pool.limit ?? Number.POSITIVE_INFINITY), 'more than the limit')
+    check(step, !step.after.holder || members.length === 0, 'held alone, and shared')
   }
 }
 
@@ -123,14 +123,14 @@ export function turnsAreKept(played: readonly Played[]): void {
       const earlier = place < 0 ? was : was.slice(0, place)
       const freeSinceMs = Math.max(before?.tombstone?.atMs ?? 0, ...runners(before).map(({ expiresAtMs }) => expiresAtMs))
       const isAlive = ({ aliveUntilMs }: Waiter): boolean => aliveUntilMs >= step.trueMs && step.trueMs <= freeSinceMs + CLAIM_MS
-      assert(!earlier.some(isAlive), `overtook a waiter: ${tell(step)}`)
+      check(step, !earlier.some(isAlive), 'overtook a waiter')
     }
-    if (isHandOver(step)) assert.equal(ownerOf(after), was[0]?.owner, `handed over to somebody else: ${tell(step)}`)
+    if (isHandOver(step)) check(step, ownerOf(after) === was[0]?.owner, 'handed over to somebody else')
     const stayed = was.filter((waiter) => waits(after, waiter.owner)).map((waiter) => waiter.owner)
-    assert.deepEqual(
-      is.slice(0, stayed.length).map((waiter) => waiter.owner),
-      stayed,
-      `the order changed: ${tell(step)}`,
+    check(
+      step,
+      stayed.every((owner, at) => is[at]?.owner === owner),
+      'the order changed',
     )
   }
 }
@@ -141,10 +141,10 @@ export function fencesRise(played: readonly Played[]): void {
   let version = 0
   for (const step of played) {
     if (step.after === step.before || !step.after) continue
-    assert(step.after.version > version, `the version did not rise: ${tell(step)}`)
+    check(step, step.after.version > version, 'the version did not rise')
     version = step.after.version
-    if (isGrant(step) || isHandOver(step)) assert(step.after.fence > fence, `the fence did not rise: ${tell(step)}`)
-    else assert.equal(step.after.fence, fence, `the fence moved without a grant: ${tell(step)}`)
+    if (isGrant(step) || isHandOver(step)) check(step, step.after.fence > fence, 'the fence did not rise')
+    else check(step, step.after.fence === fence, 'the fence moved without a grant')
     fence = step.after.fence
   }
 }
@@ -154,7 +154,7 @@ export function ownGrantIsFinal(played: readonly Played[]): void {
   for (const step of played) {
     const { command, before, after } = step
     const own = runner(before, command.owner) || (before?.kind === 'once' && before.owner === command.owner)
-    if (OPENINGS.has(command.type) && own) assert.equal(after, before, `matched its own record a second time: ${tell(step)}`)
+    if (OPENINGS.has(command.type) && own) check(step, after === before, 'matched its own record a second time')
   }
 }
 
@@ -164,8 +164,8 @@ export function ghostsStayDead(played: readonly Played[]): void {
   for (const step of played) {
     if (step.deleted) end = undefined
     if (isGrant(step) && end && !waits(step.before, step.command.owner)) {
-      assert.notEqual(step.command.owner, end.owner, `revived after its own release: ${tell(step)}`)
-      assert(step.moment.sentAtMs >= end.atMs, `older than the last release, and yet granted: ${tell(step)}`)
+      check(step, step.command.owner !== end.owner, 'revived after its own release')
+      check(step, step.moment.sentAtMs >= end.atMs, 'older than the last release, and yet granted')
     }
     const { command, before, after } = step
     if (after === before) continue
@@ -186,9 +186,9 @@ export function strangersChangeNothing(played: readonly Played[]): void {
     if (OPENINGS.has(command.type)) continue
     if (OPERATORS.has(command.type)) {
       const named = 'fence' in command && [before?.fence, ...runners(before).map(({ fence }) => fence)].includes(command.fence)
-      if (!named) assert.equal(after, before, `decided on another fence: ${tell(step)}`)
+      if (!named) check(step, after === before, 'decided on another fence')
     } else if (!runner(before, command.owner) && !(command.type === 'lock.release' && waits(before, command.owner))) {
-      assert.equal(after, before, `not the owner of a running attempt: ${tell(step)}`)
+      check(step, after === before, 'not the owner of a running attempt')
     }
   }
 }
@@ -199,8 +199,8 @@ export function resultsStay(played: readonly Played[]): void {
     const { before, after, command } = step
     if (before?.kind !== 'once' || before.status !== 'completed' || after === before) continue
     const allowed = command.type === 'once.forget' || command.type === 'once.begin'
-    assert(allowed, `a completed record was touched: ${tell(step)}`)
-    if (command.type === 'once.begin') assert(step.trueMs > (before.retainUntilMs ?? 0), `inside its retention: ${tell(step)}`)
+    check(step, allowed, 'a completed record was touched')
+    if (command.type === 'once.begin') check(step, step.trueMs > (before.retainUntilMs ?? 0), 'inside its retention')
   }
 }
 
@@ -209,7 +209,7 @@ export function expiriesRise(played: readonly Played[]): void {
   for (const step of played) {
     for (const before of runners(step.before)) {
       const after = runner(step.after, before.owner)
-      if (after) assert(after.expiresAtMs >= before.expiresAtMs, `rewound: ${tell(step)}`)
+      if (after) check(step, after.expiresAtMs >= before.expiresAtMs, 'rewound')
     }
   }
 }
@@ -220,11 +220,11 @@ export function answersAreHonest(played: readonly Played[]): void {
     const { outcome } = step.reply
     const { resent } = step.moment
     if (['lost', 'stale', 'gone', 'uncertain', 'held', 'in-progress', 'mismatch', 'exists', 'unchanged'].includes(outcome)) {
-      assert.equal(step.after, step.before, `refused and yet written: ${tell(step)}`)
+      check(step, step.after === step.before, 'refused and yet written')
     }
-    if (outcome === 'lost') assert(!resent, `a re-sent command can't know that it is lost: ${tell(step)}`)
-    if (outcome === 'gone' || outcome === 'uncertain') assert(resent, `nothing to be unsure of at a first sending: ${tell(step)}`)
-    assert(succeeded(step), `a success that the record does not show: ${tell(step)}`)
+    if (outcome === 'lost') check(step, !resent, "a re-sent command can't know that it is lost")
+    if (outcome === 'gone' || outcome === 'uncertain') check(step, resent, 'nothing to be unsure of at a first sending')
+    check(step, succeeded(step), 'a success that the record does not show')
   }
 }
 
@@ -282,11 +282,11 @@ export function holdsAreKept(played: readonly Played[]): void {
     const { before, after } = step
     if (before?.kind === 'once' && before.status === 'in-progress' && before.hold) {
       const theirs = step.command.owner !== before.owner && !OPERATORS.has(step.command.type)
-      if (theirs && !mayFindOut(step, before)) assert.equal(after, before, `a held attempt was taken over: ${tell(step)}`)
+      if (theirs && !mayFindOut(step, before)) check(step, after === before, 'a held attempt was taken over')
     }
     if (after?.kind === 'once' && after.status === 'in-progress' && after.hold)
       assert.equal(after.purgeAtMs, undefined, tell(step))
-    else if (after) assert(mayBePurged(after), `purged too early, or never: ${tell(step)}`)
+    else if (after) check(step, mayBePurged(after), 'purged too early, or never')
   }
 }
 
@@ -306,8 +306,13 @@ export function lateOwnersAreServed(played: readonly Played[]): void {
     const { command, before, reply } = step
     const own = runner(before, command.owner)
     if (!own || ('fence' in command && command.fence !== own.fence)) continue
-    assert(!refusals.has(reply.outcome), `its own, and refused: ${tell(step)}`)
+    check(step, !refusals.has(reply.outcome), 'its own, and refused')
   }
+}
+
+/** The step is told only if it fails: that takes longer than all checks. */
+function check(step: Played, holds: unknown, problem: string): void {
+  if (!holds) assert.fail(`${problem}: ${tell(step)}`)
 }
 
 export function tell(step: Played): string {
