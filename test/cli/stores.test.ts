@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -261,13 +262,21 @@ describe('doctor finds what is wrong', () => {
     await client.connect()
     onTestFinished(() => client.end())
     await client.query(`INSERT INTO ${table} SELECT n, 1, '{}', now() - interval '2 days' FROM generate_series(1, 10001) n`)
+    // A client that has vanished within a request: its session is "active".
+    const halfway = new pg.Client({ connectionString: serverUrl('postgres'), application_name: 'halfway' })
+    await halfway.connect()
+    await halfway.query(`BEGIN; SELECT FROM ${table} WHERE key = '2' FOR UPDATE`)
+    halfway.connection.parse({ name: '', text: 'SELECT 1', types: [] }, false)
+    halfway.connection.flush()
+    await once(halfway.connection.removeAllListeners('parseComplete'), 'parseComplete')
     await client.query('BEGIN')
-    await client.query(`SELECT FROM ${table} LIMIT 1 FOR UPDATE`)
-    await until(async () => 'postgres.idle-transactions' in (await wrongWith(url)))
+    await client.query(`SELECT FROM ${table} WHERE key = '1' FOR UPDATE`)
+    await until(async () => JSON.stringify(await wrongWith(url)).includes('(forgetful)'))
     expect(await wrongWith(url)).toMatchObject({
       'postgres.old-rows': { severity: 'warning', remedy: 'Run: alonce purge' },
-      'postgres.idle-transactions': { severity: 'warning', found: expect.stringContaining('(forgetful)') },
+      'postgres.idle-transactions': { severity: 'warning', found: expect.stringContaining('(halfway)') },
     })
+    await halfway.end()
     await client.query('ROLLBACK')
     expect((await type({}, 'purge', '--store', url)).out).toBe('Deleted 10001 old records.\n')
     expect(Object.keys(await wrongWith(url))).toEqual(['postgres.durability'])

@@ -95,7 +95,8 @@ const OF_TABLE = (table: string) => `SELECT
 const IDLE = `SELECT a.pid::text AS pid, max(coalesce(nullif(a.application_name, ''), a.usename, '')) AS who,
   extract(epoch FROM clock_timestamp() - min(a.state_change))::text AS seconds
   FROM pg_stat_activity a JOIN pg_locks l ON l.pid = a.pid
-  WHERE a.state LIKE 'idle in transaction%' AND a.state_change < clock_timestamp() - interval '${LONG_OPEN_S} s'
+  WHERE (a.state LIKE 'idle in transaction%' OR a.wait_event = 'ClientRead')
+  AND a.state_change < clock_timestamp() - interval '${LONG_OPEN_S} s'
   AND l.relation = to_regclass($1) AND l.mode IN ('RowExclusiveLock', 'RowShareLock')
   GROUP BY a.pid ORDER BY min(a.state_change) LIMIT 5`
 
@@ -226,7 +227,7 @@ async function tableFindings(ask: Ask, table: string, seesAll: boolean): Promise
           check: 'postgres.idle-transactions',
           severity: 'warning',
           found: `idle transactions hold rows of the table: ${idle.map(idleText).join(', ')}`,
-          remedy: `SELECT pg_terminate_backend(${idle[0]?.['pid']}); and set idle_in_transaction_session_timeout`,
+          remedy: `SELECT pg_terminate_backend(${idle[0]?.['pid']}); and set idle_in_transaction_session_timeout and tcp_keepalives_idle`,
         },
   ]
 }
