@@ -104,6 +104,7 @@ export class ClusterLink implements Link {
   }
 
   #note(link: SocketLink, outcome: Outcome | 'unanswered'): void {
+    if (outcome === 'done') this.#cluster.follow(link.hello)
     if (outcome === 'not-leader') this.#followers.add(link)
     else this.#followers.delete(link)
     if (outcome !== 'not-leader' || this.#seeksTwins) return

@@ -2,6 +2,8 @@ import { isAlonceError } from '../../errors.ts'
 import { emitWarning } from '../../events.ts'
 import type { Answer, ServerHello, Unanswered } from './protocol.ts'
 
+const MAX_KEPT = 256
+
 /** A server that must get no request. */
 export class Stranger extends Error {}
 
@@ -12,6 +14,7 @@ export class KnownCluster {
   readonly #given: readonly string[]
   readonly #refusing = new Set<string>()
   #known: ServerHello | undefined
+  #leader: ServerHello | undefined
   /** For good: a member that replays its log tells the members of long ago. */
   #hasKnownSeveral: boolean
 
@@ -29,12 +32,25 @@ export class KnownCluster {
     const stranger = this.includes(hello) ? undefined : this.#objection(address, hello)
     if (stranger) return stranger
     if (this.#known && !this.includes(hello)) warn(address, this.#known, hello)
+    // It may have missed a change, and know nothing of the next leader.
+    this.#learn(hello, this.includes(hello) ? this.addresses.slice(0, MAX_KEPT) : this.#given)
+    this.#leader = undefined
+    return undefined
+  }
+
+  /** Only a leader can tell that a member has gone. */
+  follow(leader: ServerHello | undefined): void {
+    if (!leader || leader === this.#leader || !this.includes(leader)) return
+    this.#leader = leader
+    this.#learn(leader, this.#given)
+  }
+
+  #learn(hello: ServerHello, kept: readonly string[]): void {
     this.#known = hello
     // A single server need not know how clients reach it, unless it was once one of several.
     const told = hello.members.length > 1 || this.#hasKnownSeveral ? hello.members : []
-    this.addresses = [...new Set([...this.#given, ...told])]
+    this.addresses = [...new Set([...kept, ...told])]
     this.#hasKnownSeveral ||= this.addresses.length > 1
-    return undefined
   }
 
   /** One member that refuses this client for good may be the one that is set up wrongly. So it takes two to end a call. */

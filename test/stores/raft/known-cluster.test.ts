@@ -34,7 +34,7 @@ test('a client keeps the address that its single server has moved to, but takes 
   cluster.meet('proxy', hello('moved', ['a', 'd']))
   // As a recovered member does, until it has recorded its address.
   cluster.meet('d', hello('moved', ['default']))
-  cluster.meet('d', hello('moved', ['d']))
+  cluster.follow(hello('moved', ['d']))
   expect(cluster.addresses).toEqual(['proxy', 'd'])
 })
 
@@ -45,4 +45,14 @@ test('the refusal of a cluster’s last member is final, though the client has t
   expect(cluster.weigh('proxy', refusal)).toMatchObject({ cause: expect.any(Stranger) })
   cluster.meet('proxy', hello('shrunk', ['a']))
   expect(cluster.weigh('proxy', refusal)).toBe(refusal)
+})
+
+test('a member that has missed its replacement does not make a client forget the new one; the leader ends the doubt', () => {
+  const cluster = new KnownCluster(['a', 'b'])
+  const ofLeader = hello('one', ['a', 'b', 'd'])
+  cluster.meet('a', ofLeader)
+  cluster.meet('c', hello('one', ['a', 'b', 'c']))
+  expect(cluster.addresses).toContain('d')
+  cluster.follow(ofLeader)
+  expect(cluster.addresses).toEqual(['a', 'b', 'd'])
 })
