@@ -51,14 +51,16 @@ interface Answer {
 class Acceptor {
   readonly #rows: Rows
   readonly #key: string
+  readonly #seat: number
   readonly #keptMs: number
   readonly #ballotMs: number
   /** Others may have changed it since: then it refuses our next request, and says what there is now. */
   #last: Answer = { from: this, register: EMPTY, yes: false, now: UNKNOWN_TIME }
 
-  constructor(rows: Rows, key: string, { keepMs, graceMs, ballotMs }: Ages) {
+  constructor([seat, rows]: readonly [number, Rows], key: string, { keepMs, graceMs, ballotMs }: Ages) {
     this.#rows = rows
     this.#key = key
+    this.#seat = seat
     this.#keptMs = keepMs + graceMs
     this.#ballotMs = ballotMs
   }
@@ -89,10 +91,10 @@ class Acceptor {
    */
   async accept(ballot: number, value: Row | undefined): Promise<Answer> {
     if (this.promised > ballot) return this.read()
-    const next = { promised: ballot + 1, accepted: ballot, value }
+    const next = { promised: ballot + 1, accepted: ballot, seat: this.#seat, value }
     const answer = await this.#swap(ballot, next)
     // A client library that sends twice is refused by its own first sending.
-    return { ...answer, yes: isSame(answer.register, next) || answer.yes }
+    return { ...answer, yes: isSameVote(answer.register, next) || answer.yes }
   }
 
   async #swap(ballot: number, next: Register): Promise<Answer> {
@@ -162,7 +164,7 @@ export class Proposer {
 
   constructor(quorum: Quorum, key: string) {
     this.#quorum = quorum
-    this.#acceptors = quorum.members.map((rows) => new Acceptor(rows, key, quorum.ages))
+    this.#acceptors = [...quorum.members.entries()].map((member) => new Acceptor(member, key, quorum.ages))
   }
 
   /** What there is, in one round trip. `undefined`: no majority agrees, for a change is under way or was left half done. */
@@ -266,6 +268,12 @@ const ayes = (answers: readonly Answer[]): readonly Answer[] => answers.filter((
 const isSame = (a: Register, b: Register): boolean =>
   a.accepted === b.accepted && a.value?.version === b.value?.version && a.value?.body === b.value?.body
 
+/** A stale name may lead two connections to one database. */
+const isSameVote = (a: Register, b: Register): boolean => a.seat !== undefined && a.seat === b.seat && isSame(a, b)
+
+const distinct = (answers: readonly Answer[]): readonly Answer[] =>
+  answers.filter((one, at) => !answers.slice(0, at).some((earlier) => isSameVote(earlier.register, one.register)))
+
 const votesFor = (one: Register, answers: readonly Answer[]): number =>
   answers.filter(({ register }) => isSame(register, one)).length
 
@@ -285,7 +293,7 @@ function newest(answers: readonly Answer[], { members, majority }: Quorum): Regi
 
 /** What a majority has accepted under one ballot. Nothing newer was chosen when the first of them was asked. */
 const chosen = (answers: readonly Answer[], majority: number): Register | undefined =>
-  answers.find(({ register }) => votesFor(register, answers) >= majority)?.register
+  answers.find(({ register }) => votesFor(register, distinct(answers)) >= majority)?.register
 
 /** Any two majorities share a clock: so of two who judge a lease by such intervals, only one can be right. */
 const hull = (answers: readonly Answer[]): Interval => ({

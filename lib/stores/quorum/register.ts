@@ -7,6 +7,8 @@ export interface Register {
   readonly promised: number | undefined
   /** The ballot under which `value` was accepted; 0: none was. */
   readonly accepted: number
+  /** Which member it was in the list of that ballot's proposer. Two answers with one ballot and seat come from one database. */
+  readonly seat?: number | undefined
   /** `undefined`: nothing. */
   readonly value: Row | undefined
 }
@@ -14,10 +16,10 @@ export interface Register {
 export const EMPTY: Register = /* @__PURE__ */ Object.freeze({ promised: undefined, accepted: 0, value: undefined })
 
 /** One line of numbers, and then the value's own text: it is not escaped a second time. */
-export const rowOf = ({ promised = 0, accepted, value }: Register, purgeAtMs: number | undefined): Row => ({
+export const rowOf = ({ promised = 0, accepted, seat, value }: Register, purgeAtMs: number | undefined): Row => ({
   version: promised,
   purgeAtMs,
-  body: `${JSON.stringify({ accepted, version: value?.version, purgeAtMs: value?.purgeAtMs })}\n${value?.body ?? ''}`,
+  body: `${JSON.stringify({ accepted, seat, version: value?.version, purgeAtMs: value?.purgeAtMs })}\n${value?.body ?? ''}`,
 })
 
 /** @throws AlonceError `STORE_SCHEMA` */
@@ -29,8 +31,8 @@ export function registerOf(row: Row | undefined): Register {
   const end = row.body.indexOf('\n')
   if (end === -1)
     throw new AlonceError('STORE_SCHEMA', 'This row was not written by a quorum. Give the quorum tables of its own.')
-  const { accepted, version, purgeAtMs } = JSON.parse(row.body.slice(0, end))
+  const { accepted, seat, version, purgeAtMs } = JSON.parse(row.body.slice(0, end))
   // A driver may give bytes, which would be equal to no others.
   const value = version === undefined ? undefined : { version, purgeAtMs, body: String(row.body.slice(end + 1)) }
-  return { promised: row.version, accepted, value }
+  return { promised: row.version, accepted, seat, value }
 }
