@@ -1,13 +1,12 @@
 export { AlonceError, type ErrorCode, InvariantError, isAlonceError } from './errors.ts'
 export type { AlonceEvent, EventName, OnEvent } from './events.ts'
+export type { LegacyOutcome, LegacyRecords } from './idempotency/legacy-records.ts'
 export { type WithIdempotencyOptions, withIdempotency } from './idempotency/once.ts'
 export { currentOperation, type Operation } from './idempotency/operation.ts'
 export type {
   CrashedAttempt,
   ErrorPolicy,
   IdempotencyOptions,
-  LegacyOutcome,
-  LegacyRecords,
   Reconcile,
   ReconcileDecision,
 } from './idempotency/options.ts'

@@ -8,6 +8,7 @@ import type { KeyPart } from '../records/key.ts'
 import type { Fence } from '../records/record.ts'
 import { DAY_MS } from '../records/time.ts'
 import { type Store, storeOption } from '../stores/store.ts'
+import { type LegacyRecords, predecessorOf } from './legacy-records.ts'
 import { type Codec, jsonCodec } from './result-encoding.ts'
 
 export type ErrorPolicy = 'retry' | 'store' | 'hold'
@@ -168,7 +169,7 @@ export function planOf<A extends readonly unknown[]>(options: IdempotencyOptions
     onStoreUnavailable: oneOf('onStoreUnavailable', options.onStoreUnavailable, POLICIES) ?? 'reject',
     onUnstorable: oneOf('onUnstorable', options.onUnstorable, ['hold', 'retry']) ?? 'hold',
     codec: codecOf(options.codec),
-    predecessor: predecessorOf(options.predecessor),
+    predecessor: predecessorOf(options.predecessor, options.operation),
     traceparent: tracing(options.traceparent),
     label: labelOf(options.label),
     onEvent: callable('onEvent', options.onEvent),
@@ -326,11 +327,6 @@ function codecOf(codec: Codec | undefined): Codec {
   return codec
 }
 
-function predecessorOf<A extends readonly unknown[]>(given: LegacyRecords<A> | undefined): LegacyRecords | undefined {
-  if (given === undefined || typeof given?.find === 'function') return given as LegacyRecords | undefined
-  throw configInvalid('predecessor', 'must be a reader of old records, such as powertoolsReader({ … }).')
-}
-
 const TRACEPARENT = /^[\da-f]{2}-[\da-f]{32}-[\da-f]{16}-[\da-f]{2}$/
 
 /** Tracing must not stand in the way of what is traced: what is wrong with it is as good as nothing. */
@@ -371,25 +367,3 @@ export interface CrashedAttempt {
   /** The key under which it has asked another system: ask that one what became of it. */
   downstreamKey(name: string): string
 }
-
-/**
- * The records of another library, read only: for a team that comes to Alonce while its old records are still good. It is
- * consulted before the first begin of each call, and whatever it knows counts.
- */
-export interface LegacyRecords<A extends readonly unknown[] = readonly unknown[]> {
-  /**
-   * What is known there of the request with these arguments; `undefined`: nothing that counts any more. The arguments are read
-   * before the first `await`.
-   *
-   * @throws AlonceError what a store throws
-   */
-  find(args: A, options: SendOptions): Promise<LegacyOutcome | undefined>
-}
-
-export type LegacyOutcome =
-  /** `value`: a fresh copy for each call. */
-  | { readonly status: 'completed'; readonly value: unknown }
-  /** `leftMs`: how long that attempt may still own its record. */
-  | { readonly status: 'in-progress'; readonly leftMs: number }
-  /** The same key, another payload. */
-  | { readonly status: 'mismatch' }

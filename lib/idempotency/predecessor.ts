@@ -1,7 +1,7 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { startTiming } from '../lease/timing.ts'
 import type { Call } from './claim.ts'
-import type { LegacyOutcome, LegacyRecords } from './options.ts'
+import type { LegacyOutcome, LegacyRecords } from './legacy-records.ts'
 
 const MAX_RETRY_MS = 5000
 const MIN_RETRY_MS = 100

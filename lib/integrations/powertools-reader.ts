@@ -4,7 +4,8 @@ import { unmarshall } from '@aws-sdk/util-dynamodb'
 import { refuseUnknown, synchronous } from '../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
-import { type LegacyOutcome, type LegacyRecords, unrejected } from '../idempotency/options.ts'
+import type { LegacyOutcome, LegacyRecords } from '../idempotency/legacy-records.ts'
+import { unrejected } from '../idempotency/options.ts'
 import type { SendOptions } from '../records/command.ts'
 import { Call } from '../stores/call.ts'
 import { TableClock } from '../stores/dynamodb/clock.ts'
@@ -12,7 +13,7 @@ import type { Item } from '../stores/dynamodb/fields.ts'
 import { type DynamoDBStoreOptions, dynamodbOptions, type Settings } from '../stores/dynamodb/options.ts'
 import { RetryingSender } from '../stores/dynamodb/resend.ts'
 
-export type { LegacyOutcome, LegacyRecords } from '../idempotency/options.ts'
+export type { LegacyOutcome, LegacyRecords } from '../idempotency/legacy-records.ts'
 
 /**
  * The table of Powertools' idempotency for TypeScript, as a `predecessor`: what it has completed is replayed until its record

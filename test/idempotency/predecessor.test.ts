@@ -186,3 +186,13 @@ describe('through other entrances', () => {
     )
   })
 })
+
+test('one predecessor for two operations gets a warning: a refund would replay the old charge', () => {
+  using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const common = { store: memoryStore(), key: () => 1, predecessor: { find: async () => undefined } }
+  const warnings = ['charge', 'charge', 'refund', 'refund', 'charge'].map((operation) => {
+    makeIdempotent(() => 1, { ...common, operation })
+    return warned.mock.calls.length
+  })
+  expect(warnings).toEqual([0, 0, 1, 1, 1])
+})

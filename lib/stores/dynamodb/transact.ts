@@ -134,7 +134,7 @@ export async function marshalled(items: readonly TransactItem[]): Promise<readon
     throw configInvalid('items', `must be an array of at most ${MAX_ITEMS} items for a transaction.`)
   }
   const marshall = await marshaller()
-  const all = items.map((item, index) => marshalledItem(item, index, marshall))
+  const all = Array.from(items, (item, index) => marshalledItem(item, index, marshall))
   const bytes = all.reduce((sum, { size }) => sum + size, 0)
   if (bytes > MAX_BYTES) throw configInvalid('items', `have ${bytes} bytes, and a transaction may have at most ${MAX_BYTES}.`)
   return all.map(({ item }) => item)
@@ -178,6 +178,8 @@ function actionOf(given: TransactItem, index: number): { action: (typeof ACTIONS
   const beside = { ...given, [action]: undefined }
   const unknown = misspeltIn(input) ?? misspeltIn(beside) ?? Object.keys(given).find((member) => member.includes('Expression'))
   if (unknown) throw configInvalid('items', `have an unknown "${unknown}" in item ${index}. Check its spelling.`)
+  if ((action === 'Update') !== Boolean(Reflect.get(input, 'UpdateExpression')))
+    throw configInvalid('items', `need an "UpdateExpression" in each Update, and nowhere else: see item ${index}.`)
   return { action, input: input as { TableName: string } }
 }
 

@@ -638,6 +638,17 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       (TableName) => Array.from({ length: 100 }, () => ({ Delete: { TableName, Key: { pk: 'x', sk: 'x' } } })),
       /at most 99/,
     ],
+    ['holes, which map() leaves as they are', () => new Array(3), /item 0 has none/],
+    [
+      'a Put that was meant as an Update',
+      (TableName) => [{ Put: { TableName, Item: { pk: 'x', sk: 'x' }, UpdateExpression: 'REMOVE n' } }],
+      /"UpdateExpression"/,
+    ],
+    [
+      'an Update that was meant as a Put',
+      (TableName) => [{ Update: { TableName, Key: { pk: 'x', sk: 'x' }, Item: { n: 1 } } }],
+      /"UpdateExpression"/,
+    ],
     ['an item without an action', () => [{}], /item 0 has none/],
     ['an item with two', (TableName) => [{ Put: { TableName, Item: {} }, Delete: { TableName, Key: {} } }], /item 0 has 2/],
     ['an item without a table', () => [{ Put: { TableName: undefined, Item: {} } }], /no "TableName"/],
