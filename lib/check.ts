@@ -213,9 +213,11 @@ export function refuseFramework({ length }: { readonly length: number }, args: r
 }
 
 /** In sloppy code a missing `this` is the global object, whose members are the same for all callers. */
-export const noThis = (option: string): object =>
-  new Proxy(noThis, {
+export const NO_THIS: object = /* @__PURE__ */ new Proxy(
+  {},
+  {
     get() {
-      throw configInvalid(option, 'must be a function of the arguments, without this.')
+      throw new AlonceError('CONFIG_INVALID', 'A key, scope or fingerprint must be a function of the arguments, without this.')
     },
-  })
+  },
+)

@@ -1,4 +1,14 @@
-import { abortSignal, callable, noThis, oneOf, type Range, refuseUnknown, shortText, synchronous, wholeNumber } from '../check.ts'
+import {
+  abortSignal,
+  callable,
+  NO_THIS,
+  oneOf,
+  type Range,
+  refuseUnknown,
+  shortText,
+  synchronous,
+  wholeNumber,
+} from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { askHook, isPromise, type OnEvent } from '../events.ts'
 import { type LeaseSignal, saysNotNow } from '../lease/ended.ts'
@@ -241,7 +251,7 @@ function ofArguments<A extends readonly unknown[], T>(
   what: string,
 ): OfArguments<T> | undefined {
   const fn = synchronous(option, given, what)
-  return fn && ((args) => unrejected(Reflect.apply(fn, noThis(option), args as A)))
+  return fn && ((args) => unrejected(Reflect.apply(fn, NO_THIS, args as A)))
 }
 
 /** A promise is refused where its value is needed. Should it reject as well, nobody is there to hear it, and the process would end. */

@@ -822,7 +822,13 @@ test.each(['key', 'scope', 'fingerprint'])(
   async (option) => {
     const bill = vi.fn((_: Payment) => 1)
     const customer = { id: 'ann', bill: makeIdempotent(bill, { ...own(), [option]: new Function('return this.id + ":may"') }) }
-    await expect(customer.bill(p1)).rejects.toEqual(configInvalid(option))
+    await expect(customer.bill(p1)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
     expect(bill).not.toHaveBeenCalled()
   },
 )
+
+test('a key has the same `this` in each call: memoize-one compares it', async () => {
+  const key = vi.fn((_: Payment) => 1)
+  for (const _ of [1, 2]) await makeIdempotent((_: Payment) => 1, { ...own(), key })(p1)
+  expect(new Set(key.mock.contexts).size).toBe(1)
+})

@@ -1,0 +1,36 @@
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+
+const PROGRAM = `
+  import { withIdempotency, withLock } from 'alonce'
+  import { memoryStore } from 'alonce/memory'
+  const common = { store: memoryStore(), onEvent() {} }
+  const jobs = {
+    lock: (key, fn) => withLock({ ...common, key }, fn),
+    operation: (key, fn) => withIdempotency({ ...common, operation: 'poll', key }, fn),
+    both: (key, fn) => jobs.operation(-key, () => jobs.lock(key, fn)),
+    held: (key, fn) =>
+      withIdempotency({ ...common, operation: 'fail', key, onCrash: 'hold' }, (handle) => Promise.reject(fn(handle))).catch(String),
+  }
+  for (const [name, job] of Object.entries(jobs)) {
+    const handles = []
+    const kept = await new Promise((resolve) => {
+      const count = () => {
+        gc()
+        resolve(handles.filter((handle) => handle.deref()).length)
+      }
+      const turn = (key) => job(key, (handle) => void setTimeout(handles.push(new WeakRef(handle)) < 100 ? turn : count, 1, key + 1))
+      turn(1)
+    })
+    console.log(name, kept < 50 ? 'few' : kept)
+  }`
+
+test.each([
+  ['in frames', []],
+  ['on each promise, as in Node 22', ['--no-async-context-frame']],
+])('a job that plans its next turn keeps few earlier ones, with async contexts %s', async (_how, flags) => {
+  const args = [...flags, '--expose-gc', '--conditions=@alonce/source', '--input-type=module', '--eval', PROGRAM]
+  const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: import.meta.dirname })
+  expect(stdout).toBe('lock few\noperation few\nboth few\nheld few\n')
+})
