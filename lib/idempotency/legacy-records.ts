@@ -32,7 +32,7 @@ export function predecessorOf<A extends readonly unknown[]>(
   operation: string,
 ): LegacyRecords | undefined {
   if (predecessor === undefined) return undefined
-  if (typeof predecessor?.find !== 'function')
+  if (typeof predecessor?.find !== 'function' || Array.isArray(predecessor))
     throw configInvalid('predecessor', 'must be a reader of old records, such as powertoolsReader({ … }).')
   const first = served.get(predecessor) ?? operation
   served.set(predecessor, first === operation ? first : '')

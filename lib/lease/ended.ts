@@ -197,7 +197,6 @@ export function outwards(from: Run | undefined, until?: (run: Run) => unknown): 
 
 /** One that has ended may still be waiting for its steps. So many are never within each other: they are earlier jobs. */
 const MAX_ENDED_RUNS = 16
-const NO_HANDLES = { lock: undefined, operation: undefined }
 
 /** For a new run to be within. Where each job starts the next, all would be kept for ever. */
 export function trimmed<R extends Run>(from: R | undefined): R | undefined {
@@ -205,7 +204,7 @@ export function trimmed<R extends Run>(from: R | undefined): R | undefined {
   for (let at: Run | undefined = from; at; at = at.outer) {
     while (at.outer && (isOver(at.outer) || at.outer.isRead) && ended++ >= MAX_ENDED_RUNS) {
       // A handle may keep the async context that it was made in, and so the run before.
-      if (isOver(at.outer)) Object.assign(at.outer, NO_HANDLES, at.outer.steps?.isOpen ? {} : { steps: undefined })
+      if (isOver(at.outer)) Object.assign(at.outer, { lock: undefined, operation: undefined })
       at.outer = at.outer.outer
     }
   }

@@ -18,7 +18,8 @@ interface Surroundings {
  */
 export class Steps implements LockSteps {
   readonly #lock: Named
-  readonly #around: readonly Signalling[]
+  /** Of the operations around it. Not their handles: each turn of a job would keep all earlier ones in memory. */
+  readonly #owners: readonly (string | undefined)[]
   readonly #timer: Timer
   /** Of the lock around this one. */
   #outer: LockSteps | undefined
@@ -26,9 +27,9 @@ export class Steps implements LockSteps {
   #underWay: Map<Promise<unknown>, string> | undefined = new Map()
   #hasFailed = false
 
-  constructor(lock: Named, { around, outer, timer }: Surroundings) {
-    this.#lock = lock
-    this.#around = around
+  constructor({ name, fence }: Named, { around, outer, timer }: Surroundings) {
+    this.#lock = { name, fence }
+    this.#owners = around.filter(({ key }) => key !== undefined).map(({ owner }) => owner)
     this.#outer = outer
     this.#timer = timer
   }
@@ -69,6 +70,6 @@ export class Steps implements LockSteps {
   }
 
   #isOf(owner: string): boolean {
-    return this.#around.some((handle) => handle.key !== undefined && handle.owner === owner)
+    return this.#owners.includes(owner)
   }
 }

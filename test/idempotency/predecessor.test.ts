@@ -196,3 +196,8 @@ test('one predecessor for two operations gets a warning: a refund would replay t
   })
   expect(warnings).toEqual([0, 0, 1, 1, 1])
 })
+
+test('a list of predecessors is refused, though it has a find', () => {
+  const options = { store: memoryStore(), operation: 'charge', key: () => 1, predecessor: [] as never }
+  expect(() => makeIdempotent(() => 1, options)).toThrow(expect.objectContaining({ option: 'predecessor' }))
+})

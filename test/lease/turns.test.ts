@@ -1,6 +1,8 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
+import { withIdempotency, withLock } from '../../lib/index.ts'
+import { memoryStore } from '../../lib/stores/memory.ts'
 
 const PROGRAM = `
   import { withIdempotency, withLock } from 'alonce'
@@ -33,4 +35,20 @@ test.each([
   const args = [...flags, '--expose-gc', '--conditions=@alonce/source', '--input-type=module', '--eval', PROGRAM]
   const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: import.meta.dirname })
   expect(stdout).toBe('lock few\noperation few\nboth few\nheld few\n')
+})
+
+test('a step from a lock’s failed function is refused, however many jobs have followed from there', async () => {
+  const store = memoryStore()
+  const { promise: jobs, resolve } = Promise.withResolvers<void>()
+  const job = (key: number): unknown => (key > 40 ? resolve() : withLock({ store, key }, () => void setImmediate(job, key + 1)))
+  const call = withIdempotency({ store, operation: 'pay', key: 1 }, async ({ checkpoint }) => {
+    let late: unknown
+    await withLock({ store, key: 'account' }, () => {
+      setImmediate(job, 1)
+      late = jobs.then(() => checkpoint('debit', () => 'without the lock'))
+      throw new Error('declined')
+    }).catch(String)
+    return late
+  })
+  await expect(call).rejects.toMatchObject({ code: 'LEASE_ENDED' })
 })

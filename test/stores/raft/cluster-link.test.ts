@@ -8,8 +8,8 @@ import { FrameReader, FrameWriter } from '../../../lib/stores/raft/frames.ts'
 import { HELLO_HEADER, helloText, NO_BODY, OUTCOMES, PROTOCOL } from '../../../lib/stores/raft/protocol.ts'
 import { World } from '../../support/world.ts'
 
-/** Each address leads to the member that `routes` names when a connection is made. */
-async function behind(routes: number[]) {
+/** Each address leads to the member that `routes` names when a connection is made. `informed`: it knows that the last has gone. */
+async function behind(routes: number[], informed = 0) {
   const world = new World()
   const cluster = { routes, leader: 0, connections: 0 }
   const members: string[] = []
@@ -19,7 +19,12 @@ async function behind(routes: number[]) {
       if (!memberId) return void socket.destroy()
       cluster.connections++
       const [reader, writer] = [new FrameReader(100), new FrameWriter(socket)]
-      const hello = helloText({ clusterId: 'one', memberId, members, restoredAtMs: 0 })
+      const hello = helloText({
+        clusterId: 'one',
+        memberId,
+        members: memberId === informed ? members.slice(0, -1) : members,
+        restoredAtMs: 0,
+      })
       socket.write(`HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: ${PROTOCOL}\r\n${HELLO_HEADER}: ${hello}\r\n\r\n`)
       socket.on('error', String).on('data', (chunk) => {
         const code = OUTCOMES.indexOf(memberId === cluster.leader ? 'done' : 'not-leader')
@@ -30,7 +35,7 @@ async function behind(routes: number[]) {
     onTestFinished(() => void server.close())
     members.push(`127.0.0.1:${(server.address() as AddressInfo).port}`)
   }
-  const link = new ClusterLink(endpointsOf(members, {}), world.client().timer)
+  const link = new ClusterLink(endpointsOf(members.slice(0, 2), {}), world.client().timer)
   onTestFinished(() => link.close())
   const askForTenSeconds = async (): Promise<unknown> => {
     let last: unknown
@@ -65,4 +70,15 @@ test('a client keeps its last connection to a member: it may get no new one', as
 
 test('a long election costs no connection', async () => {
   expect((await behind([1, 2, 3])).cluster.connections).toBe(3)
+})
+
+test.each([
+  ['a follower', 0, 'done'],
+  ['the leader', 2, 'not-leader'],
+])('a client stops asking a member only on the leader’s word: %s says that it has gone', async (_who, leader, outcome) => {
+  const { cluster, askForTenSeconds } = await behind([1, 2, 3], 2)
+  cluster.leader = leader
+  await askForTenSeconds()
+  Object.assign(cluster, { leader: 3, routes: [] })
+  expect(await askForTenSeconds()).toBe(outcome)
 })
