@@ -8,7 +8,8 @@ const LOOK_EVERY_MS = 50
 /** So the others are asked after 250 ms of silence at the latest. */
 const SILENT_LOOKS = 4
 const PROBE_MS = 2000
-const TWINS_MS = 2000
+/** Longer than an election. */
+const LEADERLESS_MS = 5000
 
 /**
  * Sends everything to the member that it takes for the leader. When that one refuses, fails or is silent, all others are asked for the
@@ -24,7 +25,7 @@ export class ClusterLink implements Link {
   /** Their last answers were that they do not lead. */
   readonly #followers = new Set<SocketLink>()
   #leader: SocketLink
-  #seeksTwins = false
+  #cancelDoubt: (() => void) | undefined
   #isLooking = false
 
   constructor(given: readonly [Endpoint, ...Endpoint[]], timer: Timer) {
@@ -104,22 +105,21 @@ export class ClusterLink implements Link {
   }
 
   #note(link: SocketLink, outcome: Outcome | 'unanswered'): void {
-    if (outcome === 'done') this.#cluster.follow(link.hello)
-    if (outcome === 'not-leader') this.#followers.add(link)
-    else this.#followers.delete(link)
-    if (outcome !== 'not-leader' || this.#seeksTwins) return
-    this.#seeksTwins = true
-    this.#timer.after(TWINS_MS, () => this.#dropTwins(), 'background')
+    if (outcome === 'not-leader') {
+      this.#followers.add(link)
+      this.#cancelDoubt ??= this.#timer.after(LEADERLESS_MS, () => this.#doubt(), 'background')
+    } else this.#followers.delete(link)
+    if (outcome !== 'done') return
+    this.#cluster.follow(link.hello)
+    this.#cancelDoubt?.()
+    this.#cancelDoubt = undefined
   }
 
-  /** Of two connections to one follower, either may have been made by a stale name, which is the leader's by now. They take turns. */
-  #dropTwins(): void {
-    this.#seeksTwins = false
-    for (const link of this.#followers) {
-      if (!link.member || ![...this.#followers].some((other) => other !== link && other.member === link.member)) continue
-      this.#followers.delete(link)
-      link.reset(new Error('Two addresses lead to one member'))
-    }
+  /** A connection may lead to another member than its name does by now, after stale DNS or a replacement. They are made anew in turn. */
+  #doubt(): void {
+    const [oldest] = this.#followers
+    this.#cancelDoubt = undefined
+    if (oldest && this.#followers.delete(oldest)) oldest.reset(new Error('No member says that it leads'))
   }
 
   #linkTo(address: string): SocketLink {

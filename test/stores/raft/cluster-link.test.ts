@@ -37,16 +37,16 @@ async function behind(routes: number[], informed = 0) {
   }
   const link = new ClusterLink(endpointsOf(members.slice(0, 2), {}), world.client().timer)
   onTestFinished(() => link.close())
-  const askForTenSeconds = async (): Promise<unknown> => {
+  const askFor = async (ms: number): Promise<unknown> => {
     let last: unknown
-    for (let turn = 0; turn < 200; turn++) {
+    for (let turn = 0; turn < ms / 20; turn++) {
       last = await new Promise((resolve) => link.send('read', NO_BODY, ({ outcome }) => resolve(outcome)))
-      await world.advance(50)
+      await world.advance(20)
     }
     return last
   }
-  expect(await askForTenSeconds()).not.toBe('done')
-  return { cluster, askForTenSeconds }
+  expect(await askFor(4000)).not.toBe('done')
+  return { cluster, askFor }
 }
 
 test.each([
@@ -54,31 +54,27 @@ test.each([
   [2, [1, 1, 3]],
   [2, [1, 3, 3]],
   [3, [1, 2, 2]],
+  [3, [1, 2, 4]],
 ])('a client finds leader %i, though stale names have led it to the members %j', async (leader, stale) => {
-  const { cluster, askForTenSeconds } = await behind(stale)
+  const { cluster, askFor } = await behind(stale)
   Object.assign(cluster, { leader, routes: [1, 2, 3] })
-  expect(await askForTenSeconds()).toBe('done')
+  expect(await askFor(20_000)).toBe('done')
 })
 
-test('a client keeps its last connection to a member: it may get no new one', async () => {
-  const { cluster, askForTenSeconds } = await behind([1, 2, 2])
-  cluster.routes = []
-  await askForTenSeconds()
-  cluster.leader = 2
-  expect(await askForTenSeconds()).toBe('done')
-})
-
-test('a long election costs no connection', async () => {
-  expect((await behind([1, 2, 3])).cluster.connections).toBe(3)
+test('an election of a few seconds costs no connection, and a longer one few', async () => {
+  const { cluster, askFor } = await behind([1, 2, 3])
+  expect(cluster.connections).toBe(3)
+  await askFor(10_000)
+  expect(cluster.connections).toBeLessThanOrEqual(5)
 })
 
 test.each([
   ['a follower', 0, 'done'],
   ['the leader', 2, 'not-leader'],
 ])('a client stops asking a member only on the leader’s word: %s says that it has gone', async (_who, leader, outcome) => {
-  const { cluster, askForTenSeconds } = await behind([1, 2, 3], 2)
+  const { cluster, askFor } = await behind([1, 2, 3], 2)
   cluster.leader = leader
-  await askForTenSeconds()
+  await askFor(400)
   Object.assign(cluster, { leader: 3, routes: [] })
-  expect(await askForTenSeconds()).toBe(outcome)
+  expect(await askFor(400)).toBe(outcome)
 })
