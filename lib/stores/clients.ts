@@ -42,15 +42,17 @@ const SPARED_CONNECTIONS = 3
  */
 const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|MASTERDOWN|^MOVED /.test(error.message)
 
+const SICK = /\b(NOREPLICAS|LOADING|BUSY|MISCONF|OOM)\b/
+
 /**
- * Tells of each error whether to connect anew. A primary that has not heard of its successor says NOREPLICAS under `min-replicas-to-write`,
- * or LOADING after a restart. But so does one that has no successor, and leaving it breaks the other requests: so at most once in `pauseMs`.
+ * Tells of each error whether to connect anew. A sick primary may have a successor that it has not heard of. But it may have none, and
+ * leaving it breaks the other requests: so at most once in `pauseMs`.
  */
 function leaving(pauseMs: number): (error: unknown) => boolean {
   let leftAtMs = Number.NEGATIVE_INFINITY
   return (error) => {
     const nowMs = systemRuntime.clock.monotonic()
-    if (!/NOREPLICAS|LOADING/.test(String(error)) || nowMs - leftAtMs < pauseMs) return isDemoted(error)
+    if (!SICK.test(String(error)) || nowMs - leftAtMs < pauseMs) return isDemoted(error)
     leftAtMs = nowMs
     return true
   }

@@ -2,6 +2,7 @@ import { refuseUnknown, shortText } from '../check.ts'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { exactly } from '../records/time.ts'
 import { systemDefer, systemRuntime } from '../runtime.ts'
+import { slotOf } from './redis-slot.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import {
   LARGE_BODY,
@@ -35,6 +36,8 @@ export interface Ioredis {
   readonly stream?: unknown
   /** Of a cluster: one client for each server. */
   nodes?(): readonly { readonly stream?: unknown }[]
+  /** Of a cluster: the addresses of each slot's servers, the primary first. */
+  readonly slots?: readonly (readonly string[])[]
 }
 
 /** What we need of a client of `redis`. */
@@ -117,6 +120,10 @@ class HashRows implements Rows {
   /** A cluster has one for each shard. */
   get queue(): object | undefined {
     return 'nodes' in this.#client ? undefined : this.#client
+  }
+
+  shardOf(key: string): string | undefined {
+    return (this.#client as Ioredis).slots?.[slotOf(this.#connection.keyPrefix + this.#prefix + key)]?.[0]
   }
 
   watch(watcher: Watcher): void {

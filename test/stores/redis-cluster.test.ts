@@ -2,7 +2,7 @@ import { Cluster, Redis } from 'ioredis'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { withIdempotency } from '../../lib/index.ts'
 import { notInstalled, withIoredis, withNodeRedis } from '../../lib/stores/clients.ts'
-import { redisStore } from '../../lib/stores/redis.ts'
+import { redisRows, redisStore } from '../../lib/stores/redis.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
@@ -69,6 +69,21 @@ test.skipIf(missing)('the Cluster of ioredis spreads records over its primaries,
   expect(one).toEqual(other)
   for (const { admin } of [first, second]) expect(await admin.keys('spread:*')).not.toEqual([])
 })
+
+test.skipIf(missing).each(['', 'é:', '{shop}:', '{}{a}', '}{', '{{a}}', '{a\nb}'])(
+  'each key stands in the line of the primary that has it, behind the keyPrefix %j',
+  async (keyPrefix) => {
+    await clusterStore('lines:')
+    const client = new Cluster([first.server.url], { keyPrefix, slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+    onTestFinished(() => client.disconnect())
+    const rows = redisRows({ client, prefix: 'lines:' })
+    await rows.load('first')
+    for (const key of ORDERS) {
+      const { port } = (await first.admin.cluster('KEYSLOT', `${keyPrefix}lines:${key}`)) < 8192 ? first : second
+      expect(rows.shardOf?.(key)).toBe(`127.0.0.1:${port}`)
+    }
+  },
+)
 
 test.skipIf(missing)('a record counts while its slot moves to another primary, and afterwards', async () => {
   const store = await clusterStore('moving:')

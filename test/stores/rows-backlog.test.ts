@@ -288,6 +288,27 @@ test('I11 keys whose shard hangs keep no result of a healthy shard out, and cost
   expect(told).not.toContain('lost')
 })
 
+test('a shard that hangs holds up no new work for the others, however much there is for it', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const database = new MemoryRows(() => world.now)
+  const shardOf = (key: string) => key.split('/')[1]
+  const reach = (key: string) => sleep(runtime.timer, shardOf(key) === 'dead' ? 90_000 : 2)
+  const rows: Rows = {
+    name: 'shards',
+    shardOf,
+    load: (key) => reach(key).then(() => database.load(key)),
+    swap: (key, ...rest) => reach(key).then(() => database.swap(key, ...rest)),
+  }
+  const options = { store: rowStore(rows, { runtime }), onEvent: () => undefined }
+  let served = 0
+  for (let key = 0; key < 500; key++) {
+    for (const operation of ['dead', 'healthy']) withIdempotency({ ...options, operation, key }, () => served++).catch(String)
+    await world.advance(10)
+  }
+  expect(served).toBe(500)
+})
+
 const request = (rank: Rank = 'begun', chars = 0): Request => ({ key: 'k', chars, rank, timeoutMs: 1000 })
 
 /** Sends as many as are admitted. */

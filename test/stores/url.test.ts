@@ -346,6 +346,19 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
     network.close()
   })
 
+  test.each([
+    ['ioredis', withIoredis],
+    ['redis', withNodeRedis],
+  ])('%s, if it is out of memory, can’t save, or hangs in a script', async (name, connected) => {
+    for (const word of ['OOM', 'MISCONF', 'BUSY']) {
+      const { client, close } = (await connected(serverUrl('redis'), 60_000)) ?? notInstalled(name, name)
+      onTestFinished(close)
+      const before = await client.sendCommand(['CLIENT', 'ID'])
+      await expect(client.sendCommand(['EVAL', `return redis.error_reply('${word} so it is')`, '0'])).rejects.toThrow(word)
+      await expect.poll(() => client.sendCommand(['CLIENT', 'ID'])).toBeGreaterThan(Number(before))
+    }
+  })
+
   test('both clients of Redis, if it was started again and loads its data', async () => {
     const former = await startRedis(['--key-load-delay', '5000', '--loading-process-events-interval-bytes', '1024'])
     onTestFinished(() => former.stop())

@@ -7,12 +7,11 @@ import { backOffMs, type Runtime, systemDefer } from '../../runtime.ts'
 import { type CallOptions, callSettings } from '../call-options.ts'
 import { ServerClock } from '../server-clock.ts'
 import type { Capabilities, Store } from '../store.ts'
-import { Activity } from './activity.ts'
 import { Backlog, type Rank } from './backlog.ts'
 import { type Connection, RowsCall } from './call.ts'
 import { decide } from './decide.ts'
+import { type Lanes, lanesOf } from './lanes.ts'
 import { type Asker, hasEndedLease, LastSeen } from './last-seen.ts'
-import { Line } from './line.ts'
 import { recordOf, rowOf } from './record-text.ts'
 import type { Rows } from './rows.ts'
 import { type Joint, Steps } from './steps.ts'
@@ -64,36 +63,15 @@ function rankOf(command: Command): Rank {
   return OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered) ? 'new' : 'begun'
 }
 
-interface Limits {
-  readonly runtime: Runtime
-  readonly line: Line
-  readonly backlog: Backlog
-  readonly activity: Activity
-}
-
-const limitsByQueue = /* @__PURE__ */ new WeakMap<object, Limits>()
-
-/** If each of many stores took its pool for its own, together they would crowd out all renewals. */
-function limitsOf(rows: Rows, runtime: Runtime): Limits {
-  const queue: object = Object(rows.queue)
-  const known = limitsByQueue.get(queue)
-  const limits =
-    known?.runtime === runtime
-      ? known
-      : { runtime, line: new Line(), backlog: new Backlog(), activity: new Activity(runtime.clock) }
-  limitsByQueue.set(queue, limits)
-  return limits
-}
-
 class RowStore implements Store {
   readonly name: string
   readonly capabilities: Capabilities
   readonly runtime: Runtime
   readonly within: Store['within']
-  readonly #connection: Connection
+  readonly #connection: Omit<Connection, 'backlog'>
   #purgesFromMs = Number.NEGATIVE_INFINITY
   readonly #turns: Turns
-  readonly #line: Line
+  readonly #lanes: Lanes
   readonly #seen: LastSeen
   readonly #steps = new Steps()
 
@@ -111,10 +89,10 @@ class RowStore implements Store {
       maxRetainMs: rows.maxRetainMs,
     }
     this.runtime = runtime
-    const { line, backlog, activity } = limitsOf(rows, runtime)
+    this.#lanes = lanesOf(rows, runtime)
+    const { activity } = this.#lanes
     rows.watch?.((rest) => activity.note(rest))
-    this.#line = line
-    this.#connection = { rows, clock, activity, backlog, ...settings }
+    this.#connection = { rows, clock, activity, ...settings }
     this.#seen = new LastSeen(rows.followsCaller ?? true)
     this.#turns = new Turns(runtime.timer)
     if (rows.within) {
@@ -130,8 +108,8 @@ class RowStore implements Store {
   }
 
   async read(key: RecordKey, options: SendOptions = {}): Promise<AlonceRecord | undefined> {
-    const call = new RowsCall(this.#connection, options, key)
-    return this.#line.take(call, () => this.#yielding(call, this.#read(key, call)))
+    const { call, line } = this.#begin(key, options)
+    return line.take(call, () => this.#yielding(call, this.#read(key, call)))
   }
 
   async #read(key: RecordKey, call: RowsCall): Promise<AlonceRecord | undefined> {
@@ -145,7 +123,7 @@ class RowStore implements Store {
   }
 
   execute<C extends Command>(command: C, options: SendOptions = {}): Promise<ReplyTo<C>> {
-    const call = new RowsCall(this.#connection, options, command.key)
+    const { call, line } = this.#begin(command.key, options)
     call.rank = rankOf(command)
     const run = (): Promise<Reply> =>
       this.#yielding(
@@ -154,7 +132,12 @@ class RowStore implements Store {
       )
     if (command.type === 'once.checkpoint') return this.#steps.take(call, command, run) as Promise<ReplyTo<C>>
     // What has begun goes first: its lease is running.
-    return (OPENING.has(command.type) ? this.#line.take(call, run) : run()) as Promise<ReplyTo<C>>
+    return (OPENING.has(command.type) ? line.take(call, run) : run()) as Promise<ReplyTo<C>>
+  }
+
+  #begin(key: RecordKey, options: SendOptions) {
+    const { line, backlog } = this.#lanes.to(this.#connection.rows.shardOf?.(key))
+    return { line, call: new RowsCall({ ...this.#connection, backlog }, options, key) }
   }
 
   /** After the call, where no time-out of its requests runs any more; and before it gives up its place in the line. */

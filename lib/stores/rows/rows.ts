@@ -25,6 +25,8 @@ export interface Rows {
   readonly followsCaller?: boolean | undefined
   /** It answers without a turn of the event loop. The store then adds one: in a loop of calls, no lease would be renewed. */
   readonly isSynchronous?: boolean | undefined
+  /** Names the server that has this key, if each has connections of its own: one that hangs then holds up no other. Must not throw. */
+  shardOf?(key: string): string | undefined
   load(key: string): Promise<Seen>
   /**
    * Writes `next` if the row still has this version (`undefined`: if there is no row), and the database's own clock is not past its
