@@ -1,10 +1,20 @@
 import { type Entry, type MemberId, NONE, type Term } from '../core/entry.ts'
 import type { RaftCore } from '../core/raft-core.ts'
 import type { Ready, Role } from '../core/ready.ts'
-import { transferTarget } from '../core/status.ts'
+import { type RaftStatus, transferTarget } from '../core/status.ts'
 import type { LogWriter } from './log-writer.ts'
 
 const MAX_BACK_OFF = 16
+/** In election timeouts. A disk that is merely slow keeps its leader: the election might never end. */
+const MAX_IN_THE_WAY = 25
+
+/** Another voter has written more than the leader. With those that the leader can't bring up to date, such voters are a majority. */
+function mayWriteWithout({ id, progress }: RaftStatus): boolean {
+  const written = progress.find((each) => each.id === id)?.match ?? 0
+  const voters = progress.filter(({ isLearner }) => !isLearner)
+  const able = voters.filter((each) => each.match > written || !each.recentActive || each.state !== 'replicate')
+  return able.some(({ match }) => match > written) && able.length > voters.length / 2
+}
 
 /** Whether this member leads, and who does otherwise, as of the last `Ready`. */
 export class Office {
@@ -19,6 +29,8 @@ export class Office {
   #termsWithoutLeader = 0
   /** For how long the others have committed more than this leader has written. */
   #behindTicks = 0
+  /** And for how long they might have, under another leader. */
+  #inTheWayTicks = 0
 
   constructor(core: RaftCore, term: Term) {
     this.#core = core
@@ -70,12 +82,16 @@ export class Office {
     if (++this.#ticks % backOff === 0) this.#core.tick()
   }
 
-  /** It hands over only to a majority that writes without it. Any other would elect nobody, and reads would end too. */
+  /** It hands over soon to a majority that writes without it, and late to one that may: if that elects nobody, reads end too. */
   #tickLeader({ isFull, stalledTicks }: LogWriter): void {
     this.#core.tick()
-    const { id, commit, progress } = this.#core.status()
+    const { electionTicks } = this.#core
+    const status = this.#core.status()
+    const { id, commit, progress } = status
     this.#behindTicks = progress.some((each) => each.id === id && each.match < commit) ? this.#behindTicks + 1 : 0
-    if (Math.min(this.#behindTicks, stalledTicks) > (isFull ? 0 : this.#core.electionTicks)) this.handOver()
+    if (Math.min(this.#behindTicks, stalledTicks) > (isFull ? 0 : electionTicks)) this.handOver()
+    this.#inTheWayTicks = stalledTicks > 0 && mayWriteWithout(status) ? this.#inTheWayTicks + 1 : 0
+    if (Math.min(this.#inTheWayTicks, stalledTicks) > MAX_IN_THE_WAY * electionTicks) this.handOver()
   }
 
   applied({ term }: Entry): void {

@@ -16,6 +16,7 @@ export class Forwarder {
   readonly #node: RaftNode
   readonly #transport: Transport
   readonly #here: Ask
+  #lead: number | undefined
   #address: string | undefined
   #link: SocketLink | undefined
 
@@ -40,8 +41,9 @@ export class Forwarder {
   follow(): void {
     const { id, lead, group } = this.#node
     const address = lead === id ? undefined : this.#transport.addressOf(lead)
-    if (address === this.#address) return
+    if (lead === this.#lead && address === this.#address) return
     this.#link?.reset(new Error('Another member leads'))
+    this.#lead = lead
     this.#address = address
     this.#link = undefined
     if (address === undefined) return
@@ -53,8 +55,9 @@ export class Forwarder {
         return endpointAt(address).tls
       },
     }
-    this.#link = new SocketLink(endpoint, ({ clusterId }) =>
-      clusterId === group.clusterId ? undefined : new Error('Another cluster'),
+    // A stale name may lead to anybody.
+    this.#link = new SocketLink(endpoint, ({ clusterId, memberId }) =>
+      clusterId === group.clusterId && memberId === lead ? undefined : new Error('This is not the leader'),
     )
   }
 }

@@ -20,6 +20,8 @@ const FAILURE_MS = [25, 400] as const
 const MIN_PAUSE_MS = 5
 /** Of a call's time. A request that had less was sent again, perhaps on a connection that is just beginning. */
 const WAITED_SHARE = 2 / 3
+/** A connection that talks, but for so long has answered nothing in time, is made anew: the next may take another path. */
+const MAX_LATE_MS = 10_000
 
 /**
  * Calls that have little time left tell a silence only together. If each ended the connection by itself, a busy process would never get
@@ -27,6 +29,7 @@ const WAITED_SHARE = 2 / 3
  */
 export class Silence {
   #since: { readonly heard: number; readonly ms: number } | undefined
+  #lateSinceMs: number | undefined
 
   /** A request has heard nothing between these times of the monotonic clock. */
   isTooLong(heard: number, { fromMs, forMs }: { fromMs: number; forMs: number }, mostMs: number): boolean {
@@ -34,6 +37,19 @@ export class Silence {
     const isTooLong = Math.max(0, fromMs - this.#since.ms) + forMs >= mostMs
     if (isTooLong) this.#since = undefined
     return isTooLong
+  }
+
+  /** A request was given up while late answers to others came. */
+  isLateTooLong(nowMs: number): boolean {
+    this.#lateSinceMs ??= nowMs
+    const isTooLong = nowMs - this.#lateSinceMs >= MAX_LATE_MS
+    if (isTooLong) this.answered()
+    return isTooLong
+  }
+
+  /** In time, or by the end of the connection. */
+  answered(): void {
+    this.#lateSinceMs = undefined
   }
 }
 
@@ -69,13 +85,15 @@ export class ServerCall extends Call {
 
   /** Sends one request and learns the time from its answer. A connection that says nothing for `silenceMs` is ended. */
   ask(kind: RequestKind, body: Uint8Array, silenceMs: number): Promise<Answer | Unanswered> {
-    const { link, clock, uploads } = this.#server
+    const { link, clock, silence, uploads } = this.#server
+    const { heard } = link
     const sent = this.at
     this.onRequest()
     uploads.add(this, body.byteLength)
     return new Promise((resolve) => {
       const giveUp = link.send(kind, body, (answer) => {
         uploads.answered(this)
+        silence.answered()
         if (answer.outcome !== 'unanswered' && answer.time) {
           const { earliest, latest } = answer.time
           clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: this.onAnswer() })
@@ -89,7 +107,8 @@ export class ServerCall extends Call {
         const wasSent = giveUp()
         resolve({ outcome: 'unanswered', cause, wasSent })
         const hasWaited = this.at.monotonic - sent.monotonic >= this.#server.totalTimeoutMs * WAITED_SHARE
-        if (uploads.giveUp(this, wasSent ? body.byteLength : 0, hasWaited) || isSilent) link.reset(cause)
+        const isLate = link.heard !== heard && !this.hasMetTransfer && silence.isLateTooLong(this.at.monotonic)
+        if (uploads.giveUp(this, wasSent ? body.byteLength : 0, hasWaited) || isSilent || isLate) link.reset(cause)
       })
     })
   }

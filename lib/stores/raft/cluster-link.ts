@@ -22,7 +22,7 @@ export class ClusterLink implements Link {
   readonly #cluster: KnownCluster
   readonly #links = new Map<string, SocketLink>()
   readonly #probed = new Set<SocketLink>()
-  /** Their last answers were that they do not lead. */
+  /** Their last answers were that they do not lead, or that their disks are full, which any member may say. */
   readonly #followers = new Set<SocketLink>()
   #leader: SocketLink
   #cancelDoubt: (() => void) | undefined
@@ -105,7 +105,7 @@ export class ClusterLink implements Link {
   }
 
   #note(link: SocketLink, outcome: Outcome | 'unanswered'): void {
-    if (outcome === 'not-leader') {
+    if (outcome === 'not-leader' || outcome === 'disk-full') {
       this.#followers.add(link)
       this.#cancelDoubt ??= this.#timer.after(LEADERLESS_MS, () => this.#doubt(), 'background')
     } else this.#followers.delete(link)

@@ -74,6 +74,29 @@ describe('a disk that hangs', () => {
     expect(await cluster.execute(next, 'waiting')).toBe('2:waiting')
   })
 
+  test.each(['hangs', 'is full'])('R11 a leader whose disk %s gives way to two, of which it reaches only one', async (how) => {
+    const { cluster, lead, followers } = await threeMembers()
+    cluster.isolate(lead, followers.slice(1))
+    if (how === 'hangs') cluster.member(lead).diskMs = 600_000
+    else cluster.member(lead).disk.capacityBytes = 0
+    cluster.submit(lead, new Uint8Array(2 * MIB))
+    await cluster.run(1000)
+    expect(cluster.node(lead).status().role).toBe('leader')
+    await cluster.run(3000)
+    expect(cluster.node(lead).status().role).toBe('follower')
+    expect(await cluster.execute(await cluster.leader(followers), 'next')).toBe('2:next')
+  })
+
+  test('R11 but not if one of them can’t write either: reads go on', async () => {
+    const { cluster, lead, followers } = await threeMembers()
+    for (const id of [lead, ...followers.slice(1)]) cluster.member(id).disk.capacityBytes = 0
+    cluster.submit(lead, new Uint8Array(2 * MIB))
+    await cluster.run(6000)
+    const read = cluster.read(lead)
+    await cluster.run(100)
+    expect(read.outcome?.outcome).toBe('ready')
+  })
+
   test('R11 without a successor, each command is answered by its deadline, counted from its arrival', async () => {
     const cluster = await Cluster.found(1)
     await cluster.execute(await cluster.leader(), 'x')

@@ -176,8 +176,8 @@ export class Cluster {
     })
   }
 
-  isolate(id: number): void {
-    for (const other of this.#members.keys()) {
+  isolate(id: number, from: Iterable<number> = this.#members.keys()): void {
+    for (const other of from) {
       this.#cuts.add(`${id}-${other}`)
       this.#cuts.add(`${other}-${id}`)
     }

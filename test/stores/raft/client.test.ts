@@ -99,7 +99,7 @@ function acknowledging() {
   const shared = { link, clock: new ServerClock(runtime.clock, 1), silence: new Silence(), uploads: new Uploads() }
   const ask = (bytes: number, options = {}, sending = {}) =>
     new ServerCall({ ...callSettings({ ...options, runtime }), ...shared }, sending).ask('execute', new Uint8Array(bytes), 1000)
-  return { world, reset, ask }
+  return { world, reset, ask, link }
 }
 
 test.each([
@@ -140,6 +140,26 @@ test('I11 not those that had only the rest of their time on it: after an outage,
   await world.run(Promise.all([1, 2, 3, 4].map(() => ask(100_000, {}, { timeoutMs: 1200 }))))
   expect(reset).not.toHaveBeenCalled()
 })
+
+test.each([
+  ['none', 2],
+  ['some', 0],
+])(
+  'I11 a connection that talks, and answers %s of its requests in time, is made anew %i times in 30 seconds',
+  async (few, ends) => {
+    const { world, reset, ask, link } = acknowledging()
+    for (let second = 0; second < 30; second++) {
+      if (few === 'some' && second % 5 === 0)
+        vi.spyOn(link, 'send').mockImplementationOnce((_kind, _body, done) => {
+          queueMicrotask(() => done({ outcome: 'done', time: undefined, body: NO_BODY }))
+          return () => true
+        })
+      void ask(100)
+      await world.advance(1000)
+    }
+    expect(reset).toHaveBeenCalledTimes(ends)
+  },
+)
 
 function silentServer() {
   const world = new World()

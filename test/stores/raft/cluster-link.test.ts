@@ -1,40 +1,13 @@
-import { once } from 'node:events'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { ClusterLink } from '../../../lib/stores/raft/cluster-link.ts'
 import { endpointsOf } from '../../../lib/stores/raft/endpoint.ts'
-import { FrameReader, FrameWriter } from '../../../lib/stores/raft/frames.ts'
-import { HELLO_HEADER, helloText, NO_BODY, OUTCOMES, PROTOCOL } from '../../../lib/stores/raft/protocol.ts'
+import { NO_BODY } from '../../../lib/stores/raft/protocol.ts'
+import { standIns } from '../../support/stand-in-members.ts'
 import { World } from '../../support/world.ts'
 
-/** Each address leads to the member that `routes` names when a connection is made. `informed`: it knows that the last has gone. */
 async function behind(routes: number[], informed = 0) {
   const world = new World()
-  const cluster = { routes, leader: 0, connections: 0 }
-  const members: string[] = []
-  for (const place of routes.keys()) {
-    const server = createServer().on('upgrade', (_request, socket) => {
-      const memberId = cluster.routes[place]
-      if (!memberId) return void socket.destroy()
-      cluster.connections++
-      const [reader, writer] = [new FrameReader(100), new FrameWriter(socket)]
-      const hello = helloText({
-        clusterId: 'one',
-        memberId,
-        members: memberId === informed ? members.slice(0, -1) : members,
-        restoredAtMs: 0,
-      })
-      socket.write(`HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: ${PROTOCOL}\r\n${HELLO_HEADER}: ${hello}\r\n\r\n`)
-      socket.on('error', String).on('data', (chunk) => {
-        const code = OUTCOMES.indexOf(memberId === cluster.leader ? 'done' : 'not-leader')
-        for (const { id } of reader.read(chunk) ?? []) writer.write({ id, code, body: NO_BODY })
-      })
-    })
-    await once(server.listen(0, '127.0.0.1'), 'listening')
-    onTestFinished(() => void server.close())
-    members.push(`127.0.0.1:${(server.address() as AddressInfo).port}`)
-  }
+  const { cluster, members } = await standIns(routes, informed)
   const link = new ClusterLink(endpointsOf(members.slice(0, 2), {}), world.client().timer)
   onTestFinished(() => link.close())
   const askFor = async (ms: number): Promise<unknown> => {
@@ -58,6 +31,12 @@ test.each([
 ])('a client finds leader %i, though stale names have led it to the members %j', async (leader, stale) => {
   const { cluster, askFor } = await behind(stale)
   Object.assign(cluster, { leader, routes: [1, 2, 3] })
+  expect(await askFor(20_000)).toBe('done')
+})
+
+test('and though a member that was replaced says only that its disk is full', async () => {
+  const { cluster, askFor } = await behind([4, 2, 3])
+  Object.assign(cluster, { leader: 1, full: 4, routes: [1, 2, 3] })
   expect(await askFor(20_000)).toBe('done')
 })
 
