@@ -86,7 +86,7 @@ function addLs(program: Command, action: ActionOf): void {
     .description('list locks and operations that are held, running, expired or stuck, or those whose names begin with <name>')
     .addOption(new Option('--kind <kind>', 'only locks, or only operations').choices(['lock', 'once']))
     .addOption(new Option('--state <states...>', 'records in these states instead').choices(STATES))
-    .option('--all', 'records in all states')
+    .addOption(new Option('--all', 'records in all states').conflicts('state'))
     .option('--limit <count>', 'maximum number of records to show', countOption(1, 1000), 100)
     .option('--scan-limit <count>', 'maximum number of items to read', countOption(1, 1_000_000_000_000), 10_000)
     .option('--from <position>', 'continue an earlier list')

@@ -67,6 +67,11 @@ describe.skipIf(dynamodbMissing).concurrent('alonce ls', () => {
     expect((await cli.run('ls', 'charge/')).err).toContain('For operations, add --kind once')
   })
 
+  test('refuses --all beside --state', async () => {
+    const cli = await cliWithRecords()
+    expect((await cli.run('ls', '--all', '--state', 'held')).err).toContain('cannot be used with')
+  })
+
   test('filters by kind, by the beginning of the key, and by state', async () => {
     const cli = await cliWithRecords()
     const [all, locks, charges, states] = await Promise.all([

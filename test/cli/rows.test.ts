@@ -78,16 +78,18 @@ test('fences that were raised are above those that a backup has lost, and locks 
   await expect(held.renew()).rejects.toMatchObject({ code: 'LEASE_LOST' })
 })
 
-test('fences raise pauses before it tries a locked row again', async () => {
+test('fences raise names a locked row, and pauses before it tries again', async () => {
   const { rows, backend } = opened()
   await acquireLock({ store: backend.store, key: 'nightly' })
   const order: string[] = []
+  using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
   vi.spyOn(rows, 'swap').mockImplementationOnce(async (key) => {
     setImmediate(() => order.push('other work'))
     return { ...(await rows.load(key)), applied: false }
   })
   expect(await pagesOf(backend.raiseFences())).toMatchObject([{ raised: 1 }])
   expect(order).toEqual(['other work'])
+  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('lock/nightly'))
 })
 
 test('I59 an attempt that goes on after fences raise is no older for that, and versions stay with the time', async () => {

@@ -1,4 +1,5 @@
 import { AlonceError, isAlonceError } from '../../errors.ts'
+import { emitWarning } from '../../events.ts'
 import { crashedIn } from '../../records/operation-rules.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import { type Interval, UNKNOWN_TIME } from '../../records/time.ts'
@@ -133,7 +134,7 @@ async function* raiseFences(rows: Rows, clock: LastTime): AsyncGenerator<RaisedF
 
 /** @returns `false` if the record's fence is higher already, or the record is gone */
 async function raise(rows: Rows, { key, ...first }: ListedRows['rows'][number], fence: number): Promise<boolean> {
-  for (let row: Row | undefined = first; ; ) {
+  for (let row: Row | undefined = first, pauses = 0; ; ) {
     const record = recordOf(row, key as RecordKey)
     if (!row || !record || record.fence >= fence) return false
     // Not ahead of the time: versions would be counted one by one, and could come again after the next failover.
@@ -144,8 +145,10 @@ async function raise(rows: Rows, { key, ...first }: ListedRows['rows'][number], 
     // A fence may rise late, too.
     const answer = await rows.swap(key, row.version, { ...next, untilMs: Number.MAX_SAFE_INTEGER })
     if (answer.applied === true) return true
-    // A transaction has locked it.
-    if (answer.row?.version === row.version) await sleep(systemRuntime.timer, LOCKED_PAUSE_MS)
+    if (answer.row?.version === row.version) {
+      if (pauses++ === 0) emitWarning(`alonce: waiting for ${key}. If an open transaction has locked it, end that one.`)
+      await sleep(systemRuntime.timer, LOCKED_PAUSE_MS)
+    }
     row = answer.row
   }
 }
