@@ -212,12 +212,18 @@ export function refuseFramework({ length }: { readonly length: number }, args: r
   if (isObject(args[2]) && 'getRemainingTimeInMillis' in args[2]) refuseServerResponse([args[1]], 'setContentType')
 }
 
-/** In sloppy code a missing `this` is the global object, whose members are the same for all callers. */
-export const NO_THIS: object = /* @__PURE__ */ new Proxy(
-  {},
-  {
-    get() {
-      throw new AlonceError('CONFIG_INVALID', 'A key, scope or fingerprint must be a function of the arguments, without this.')
-    },
-  },
-)
+function refuseThis(): never {
+  throw new AlonceError('CONFIG_INVALID', 'A key, scope or fingerprint must be a function of the arguments, without this.')
+}
+
+const NO_THIS: object = /* @__PURE__ */ new Proxy({}, { get: refuseThis, ownKeys: refuseThis })
+
+/** What a key, scope or fingerprint comes to. In sloppy code a missing `this` is the global object, which is the same for all callers. */
+export const computed = <A extends readonly unknown[], T>(given: T | ((...args: A) => T), args: A, self?: unknown): T =>
+  typeof given === 'function' ? Reflect.apply(given, self ?? NO_THIS, args) : given
+
+/** For entrances that give it one argument. With a fallback for the second, all callers would be one. */
+export function checkScope({ scope }: { readonly scope?: unknown }): void {
+  if (typeof scope === 'function' && arityOf(scope) > 1)
+    throw configInvalid('scope', 'gets only the request, event or record here: give it one parameter.')
+}

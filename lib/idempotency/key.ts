@@ -104,13 +104,17 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   if (typeof value === 'number') checkNumber(value)
   if (typeof value === 'string') checkText(value)
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return Array.from({ length: value.length }, (_, index) => bare(value[index]))
+  if (isList(value)) return Array.from({ length: value.length }, (_, index) => bare(value[index]))
   if (isPromise(value) || isPromise(given)) throw unfit('is a promise: it must be there at once')
   if (isHollow(value) || Symbol.iterator in value || hasGetters(value))
-    throw unfit(`holds a ${nameOf(value)}, which JSON does not show whole: make a plain object or an array of it`)
+    throw unfit(`holds a ${nameOf(value)}, which JSON does not show whole: make a plain object or array of it`)
   const names = Object.keys(value).sort()
   return Object.fromEntries(names.map((member) => [member, bare((value as { readonly [name: string]: unknown })[member])]))
 }
+
+/** An array without other members, which JSON would drop. Those of a match say only where it was found. */
+const isList = (value: object): value is unknown[] =>
+  Array.isArray(value) && (Object.keys(value).length <= value.length || 'input' in value)
 
 /** Without the `toJSON` of a `Buffer`, which makes a list of all its bytes. */
 const bare = (value: unknown): unknown =>

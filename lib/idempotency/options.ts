@@ -1,7 +1,7 @@
 import {
   abortSignal,
   callable,
-  NO_THIS,
+  computed,
   oneOf,
   type Range,
   refuseUnknown,
@@ -251,7 +251,7 @@ function ofArguments<A extends readonly unknown[], T>(
   what: string,
 ): OfArguments<T> | undefined {
   const fn = synchronous(option, given, what)
-  return fn && ((args) => unrejected(Reflect.apply(fn, NO_THIS, args as A)))
+  return fn && ((args) => unrejected(computed<A, T>(fn, args as A)))
 }
 
 /** A promise is refused where its value is needed. Should it reject as well, nobody is there to hear it, and the process would end. */

@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto'
 import { GetItemCommand } from '@aws-sdk/client-dynamodb'
 import { unmarshall } from '@aws-sdk/util-dynamodb'
-import { refuseUnknown, synchronous } from '../check.ts'
+import { computed, refuseUnknown, synchronous } from '../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
 import type { LegacyOutcome, LegacyRecords } from '../idempotency/legacy-records.ts'
@@ -289,7 +289,7 @@ function selection<A extends readonly unknown[]>(
   return (args) => {
     if (args.length === 0 && select.length > 0)
       throw configInvalid(option, 'takes an argument, and the call has none. With withIdempotency write () => event.id.')
-    return unrejected(select(...(args as A)))
+    return unrejected(computed(select, args as A))
   }
 }
 

@@ -1,3 +1,4 @@
+import { computed } from '../check.ts'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { heldByCaller, isOwnGrant, type Lock, ownLock } from './lock.ts'
@@ -51,8 +52,7 @@ function requestsOf(options: AcquireOptions, entrance: ApiFunction, fn: unknown)
   // Other libraries take the work here.
   if (typeof fn === 'function') throw configInvalid('fn', 'would never run. Use withLock.')
   const settings = lockSettings(options, entrance)
-  const { key } = settings
-  return lockRequests(settings, typeof key === 'function' ? key() : key, options.context)
+  return lockRequests(settings, computed(settings.key, []), options.context)
 }
 
 /** The refusal as an error. */

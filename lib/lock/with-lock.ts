@@ -1,4 +1,4 @@
-import { checkCall, checkWrappable, readable } from '../check.ts'
+import { checkCall, checkWrappable, computed, readable } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { innermost, isStillRead, type Signalling } from '../lease/ended.ts'
@@ -42,9 +42,7 @@ export async function withLock(options: WithLockOptions, fn: (lock: Lock) => unk
   checkWrappable(fn, 'fn')
   const settings = lockSettings(options, 'withLock')
   checkCall(undefined, options.context)
-  // Not as a method of the settings: one that has lost its object would find members missing, and name another lock.
-  const { key: given } = settings
-  const key = typeof given === 'function' ? given() : given
+  const key = computed(settings.key, [])
   return runUnder(await enter(settings, key, options.context), fn as (lock: Lock | undefined) => unknown)
 }
 

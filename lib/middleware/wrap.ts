@@ -3,6 +3,7 @@ import {
   checkCall,
   checkOnce,
   checkWrappable,
+  computed,
   looksAsync,
   refuseCallback,
   refuseFramework,
@@ -95,7 +96,7 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
     checkCall(...args)
     refuseLateReply(fn, args)
     refuseCallback(fn, args)
-    const part: KeyPart = typeof key === 'function' ? key.apply(this, args) : key
+    const part: KeyPart = computed(key, args, this)
     const entered = await enter(settingsFor(args[0], settings), part, findContext(args))
     return runUnder(entered, () => refuseLateCallback(Reflect.apply(fn, this, args), args))
   }

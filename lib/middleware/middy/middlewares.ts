@@ -1,5 +1,5 @@
 import type { MiddlewareObj, Request } from '@middy/core'
-import { checkCall } from '../../check.ts'
+import { checkCall, checkScope, computed } from '../../check.ts'
 import type { Attempt } from '../../idempotency/attempt.ts'
 import { beginOperation } from '../../idempotency/once.ts'
 import type { Operation } from '../../idempotency/operation.ts'
@@ -52,6 +52,7 @@ export function idempotent<TEvent = unknown>(
   options: IdempotentOptions<TEvent>,
 ): MiddlewareObj<TEvent, unknown, Error, WithOperation> {
   const plan = planOf(options)
+  checkScope(options)
   const by = Symbol('idempotent')
 
   async function idempotentMiddlewareBefore(request: MiddyRequest): Promise<void> {
@@ -136,7 +137,7 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
   async function lockedMiddlewareBefore(request: MiddyRequest): Promise<void> {
     if (isAnswered(request)) return
     checkCall(request.event, request.context)
-    const part = typeof key === 'function' ? key(request.event) : key
+    const part = computed(key, [request.event])
     const entered = await enter(settingsFor(request.event, settings), part, request.context)
     switch (entered.as) {
       case 'skipped':

@@ -1,0 +1,43 @@
+import middy from '@middy/core'
+import { acquireLock, makeLocked, withIdempotency, withLock } from 'alonce'
+import { idempotentBatch } from 'alonce/batch'
+import { fetchIdempotency, httpIdempotency } from 'alonce/http'
+import { memoryStore } from 'alonce/memory'
+import { idempotent, locked } from 'alonce/middy'
+import { expect, test, vi } from 'vitest'
+
+const common = () => ({ store: memoryStore(), onEvent: () => undefined })
+const once = () => ({ ...common(), operation: 'charge' })
+const sloppy = new Function('return this.id + ":may"') as () => string
+const post = () => new Request('http://shop/', { method: 'POST', headers: { 'idempotency-key': 'k' } })
+
+test.each<[string, (work: () => Promise<Response>) => Promise<unknown>]>([
+  ['withLock', (work) => withLock({ ...common(), key: sloppy }, work)],
+  ['acquireLock', (work) => acquireLock({ ...common(), key: sloppy }).then(work)],
+  ['makeLocked', (work) => makeLocked(work, { ...common(), key: sloppy })()],
+  ['locked', (work) => middy(work).use(locked({ ...common(), key: sloppy }))({}, {} as never)],
+  ['fetchIdempotency', (work) => fetchIdempotency(work, { ...once(), fingerprint: sloppy })(post())],
+  ['a spread', (work) => withIdempotency({ ...once(), key: 1, fingerprint: new Function('return { ...this }') as never }, work)],
+])('a method that has lost its object names nothing: %s', async (_where, call) => {
+  const work = vi.fn(async () => new Response())
+  await expect(call(work)).rejects.toThrow('without this')
+  expect(work).not.toHaveBeenCalled()
+})
+
+const scope = (_: unknown, session?: { readonly user: string }) => session?.user ?? 'guest'
+
+test.each<[string, () => unknown]>([
+  ['fetchIdempotency', () => fetchIdempotency(async () => new Response(), { ...once(), scope })],
+  ['httpIdempotency', () => httpIdempotency(async () => ({ statusCode: 200 }), { ...once(), scope })],
+  ['idempotentBatch', () => idempotentBatch(async () => undefined, { ...once(), key: () => 1, scope })],
+  ['idempotent', () => idempotent({ ...once(), key: () => 1, scope })],
+])('I22 %s refuses a scope that waits for a second argument: all callers would be one', (_where, wrap) => {
+  expect(wrap).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option: 'scope' }))
+})
+
+test('a fingerprint may not hide members in an array, but may be a match', async () => {
+  const pay = (payload: unknown) => withIdempotency({ ...once(), key: 1, fingerprint: () => payload as never }, () => 'paid')
+  await expect(pay(Object.assign(['voucher'], { cents: 5 }))).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  await expect(pay({ byEan: Object.assign([], { 4006381333931: 5 }) })).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  expect(await pay('5 EUR'.match(/\d+/))).toBe('paid')
+})
