@@ -59,6 +59,10 @@ export function abortSignal(option: string, value: AbortSignal | undefined): Abo
   throw configInvalid(option, 'must be an AbortSignal, such as that of an AbortController.')
 }
 
+/** A fraction of a millisecond, of a computed time, is rounded up. */
+export const rounded = (option: string, ms: number | undefined, range: Range): number | undefined =>
+  wholeNumber(option, typeof ms === 'number' ? Math.ceil(ms) : ms, range)
+
 /** `undefined` for what throws when it is read: getters were written for other moments, and a strict proxy refuses unknown names. */
 export function readable<T>(read: () => T): T | undefined {
   try {

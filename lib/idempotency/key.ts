@@ -31,6 +31,9 @@ const ACCIDENT = /^(?:undefined|null|NaN|Invalid [Dd]ate\w*|(?:\[object [\w ]+\]
 export const isAccident = (key: string): boolean =>
   ACCIDENT.test(key) || key.includes(PROMISE) || key === 'None' || key === '<nil>'
 
+/** For what must be new each time: also the nil UUID, which C# and Go give to whoever forgets to make one. */
+export const isNoId = (id: string): boolean => isAccident(id) || /^0{8}(-?0{4}){6}$/.test(id)
+
 function canonicalParts(key: KeyPart): string {
   const text = canonicalKey(
     (Array.isArray(key) ? key : [key]).map((part) => (typeof part === 'string' && ACCIDENT.test(part) ? undefined : part)),

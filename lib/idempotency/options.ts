@@ -1,14 +1,4 @@
-import {
-  abortSignal,
-  callable,
-  computed,
-  oneOf,
-  type Range,
-  refuseUnknown,
-  shortText,
-  synchronous,
-  wholeNumber,
-} from '../check.ts'
+import { abortSignal, callable, computed, oneOf, refuseUnknown, rounded, shortText, synchronous, wholeNumber } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { askHook, isPromise, type OnEvent } from '../events.ts'
 import { type LeaseSignal, saysNotNow } from '../lease/ended.ts'
@@ -259,10 +249,6 @@ export function unrejected<T>(value: T): T {
   if (isPromise(value)) value.then(undefined, () => undefined)
   return value
 }
-
-/** A fraction of a millisecond, of a computed time, is rounded up. */
-const rounded = (option: string, ms: number | undefined, range: Range): number | undefined =>
-  wholeNumber(option, typeof ms === 'number' ? Math.ceil(ms) : ms, range)
 
 function retentionOf(given: number | undefined, { capabilities }: Store): number {
   const retainMs = rounded('retainMs', given, [1, MAX_RETAIN_MS]) ?? DAY_MS

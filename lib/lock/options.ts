@@ -1,4 +1,4 @@
-import { abortSignal, callable, flag, oneOf, refuseUnknown, shortText, wholeNumber } from '../check.ts'
+import { abortSignal, callable, flag, oneOf, refuseUnknown, rounded, shortText, wholeNumber } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import type { OnEvent } from '../events.ts'
 import type { LambdaContext } from '../lease/invocation.ts'
@@ -167,9 +167,9 @@ export function lockSettings<A extends readonly unknown[]>(
     several: options.keys !== undefined,
     share,
     fair,
-    leaseMs: wholeNumber('leaseMs', options.leaseMs, [Math.max(1, store.capabilities.minLeaseMs), MAX_MS]) ?? DEFAULT_LEASE_MS,
-    timeoutMs: wholeNumber('timeoutMs', options.timeoutMs, [1, MAX_MS]),
-    waitMs: wholeNumber('waitMs', options.waitMs, [0, MAX_MS]) ?? DEFAULT_WAIT_MS,
+    leaseMs: rounded('leaseMs', options.leaseMs, [Math.max(1, store.capabilities.minLeaseMs), MAX_MS]) ?? DEFAULT_LEASE_MS,
+    timeoutMs: rounded('timeoutMs', options.timeoutMs, [1, MAX_MS]),
+    waitMs: rounded('waitMs', options.waitMs, [0, MAX_MS]) ?? DEFAULT_WAIT_MS,
     skipsAtOnce: options.waitMs === undefined && !fair,
     signal: abortSignal('signal', options.signal),
     onHeld: oneOf('onHeld', onHeld, ['reject', 'skip']) ?? 'reject',

@@ -17,6 +17,13 @@ test('a Node that is too old is refused before a record is taken', ({ onTestFini
   expect(() => makeIdempotent(async () => 'ran', { store, operation: 'pay', key: () => 'k' })).toThrow('Node 22.13')
 })
 
+test.each(['leaseMs', 'timeoutMs', 'waitMs'])(
+  '%s may have a fraction, as half of the remaining time has now and then',
+  async (name) => {
+    expect(await run({ store, key: 'k', [name]: 14_999.5 })).toBe('ran')
+  },
+)
+
 describe('a wrong option is named by CONFIG_INVALID', () => {
   const { execute, read, now } = store
   const reader = { ...store, capabilities: { minLeaseMs: 3000, maxResultBytes: 1 }, execute, read, now }
@@ -30,7 +37,6 @@ describe('a wrong option is named by CONFIG_INVALID', () => {
     ['leaseMs', { store, key: 'k', leaseMs: -1 }],
     ['leaseMs', { store, key: 'k', leaseMs: Number.NaN }],
     ['leaseMs', { store, key: 'k', leaseMs: Number.POSITIVE_INFINITY }],
-    ['leaseMs', { store, key: 'k', leaseMs: 1.5 }],
     ['leaseMs', { store, key: 'k', leaseMs: '30000' }],
     ['leaseMs', { store, key: 'k', leaseMs: null }],
     ['leaseMs', { store, key: 'k', leaseMs: 86_400_001 }],

@@ -24,8 +24,8 @@ describe('withLock', () => {
       },
     }
     const options = { store: setUp().store, key: account.lockKey }
-    await expect(withLock(options, () => 'held')).rejects.toThrow(TypeError)
-    await expect(acquireLock(options)).rejects.toThrow(TypeError)
+    await expect(withLock(options, () => 'held')).rejects.toThrow('without this')
+    await expect(acquireLock(options)).rejects.toThrow('without this')
   })
 
   test('a call that was called off during an outage does not run unprotected', async () => {

@@ -38,6 +38,7 @@ describe('the header Idempotency-Key', () => {
     ['null'],
     ['[object Promise]'],
     ['None'],
+    ['00000000-0000-0000-0000-000000000000'],
     ['"undefined"'],
     ['a,b'],
     ['k\u0000'],

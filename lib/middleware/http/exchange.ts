@@ -22,6 +22,8 @@ export interface Answers<A> {
   keep(answer: A): Promise<{ readonly kept: unknown } | 'streams'>
   /** An answer made of what was kept, and marked as replayed. */
   replay(kept: unknown): A
+  /** The answer itself, or one like it if its body has been taken since it was kept. */
+  unused?(answer: A, kept: unknown): A
   problem(problem: Problem): A
 }
 
@@ -141,7 +143,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   } catch (error) {
     return refuse(error)
   }
-  if (offered && outcome === offered.kept) return offered.answer
+  if (offered && outcome === offered.kept) return answers.unused?.(offered.answer, outcome) ?? offered.answer
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()

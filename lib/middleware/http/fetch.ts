@@ -43,8 +43,7 @@ export function fetchIdempotency<A extends unknown[]>(
 
 /** @throws AlonceError `CONFIG_INVALID` when somebody has read the body */
 async function requestOf(request: Request): Promise<HttpRequest> {
-  if (request.bodyUsed || request.body?.locked)
-    throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
+  if (isTaken(request)) throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
   const { pathname, search } = new URL(request.url)
   return {
     method: request.method.toUpperCase(),
@@ -57,6 +56,8 @@ async function requestOf(request: Request): Promise<HttpRequest> {
     },
   }
 }
+
+const isTaken = (message: Request | Response): boolean => message.bodyUsed || message.body?.locked === true
 
 const mayBeCut = ({ body, header }: HttpRequest): boolean => body.length === 0 && header('content-length')[0] !== '0'
 
@@ -94,6 +95,7 @@ const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
   status: (answer) => (isStandIn(answer) ? 'streams' : statusOf(answer)),
   keep: (answer) => keep(answer, omitted),
   replay: (kept) => replayed(kept, omitted),
+  unused: (answer, kept) => (isTaken(answer) ? madeAnew(answer, kept, omitted) : answer),
   problem: ({ status, headers, body }) => new Response(body, { status, headers }),
 })
 
@@ -154,6 +156,14 @@ function replayed(kept: unknown, omitted: ReadonlySet<string>): Response {
   const body = Buffer.from(kept.body ?? '', kept.isBase64Encoded ? 'base64' : 'utf8')
   // No body at all where a status allows none: 204, 205, 304.
   return new Response(body.byteLength > 0 ? body : null, { status: Number(kept.statusCode), headers })
+}
+
+/** For the first caller: with its cookies, and without the mark of a replay. */
+function madeAnew(answer: Response, kept: unknown, omitted: ReadonlySet<string>): Response {
+  const made = replayed(kept, omitted)
+  made.headers.delete(REPLAYED)
+  for (const [name, value] of answer.headers) if (omitted.has(name.toLowerCase())) made.headers.append(name, value)
+  return made
 }
 
 const isKept = (kept: unknown): kept is Partial<Kept> & { readonly statusCode: unknown } =>

@@ -1,5 +1,5 @@
 import { AlonceError } from '../../errors.ts'
-import { isAccident } from '../../idempotency/key.ts'
+import { isNoId } from '../../idempotency/key.ts'
 import type { Payload } from '../../idempotency/options.ts'
 import { sha256 } from '../../runtime.ts'
 
@@ -113,7 +113,7 @@ function unquoted(raw: string): string | HeaderKey {
 function checked(key: string | HeaderKey): HeaderKey {
   if (typeof key !== 'string') return key
   if (key === '') return invalid('is empty')
-  if (isAccident(key)) return invalid('holds what a client sends for a missing value')
+  if (isNoId(key)) return invalid('holds what a client sends for a missing value')
   return key.length > MAX_KEY_CHARS ? tooLong : { is: 'given', key }
 }
 

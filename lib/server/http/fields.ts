@@ -1,4 +1,4 @@
-import { isAccident } from '../../idempotency/key.ts'
+import { isNoId } from '../../idempotency/key.ts'
 import { DAY_MS } from '../../records/time.ts'
 import { MIN_LEASE_MS } from '../../stores/raft/protocol.ts'
 import { memberText } from './json-text.ts'
@@ -58,7 +58,7 @@ export function fieldsOf(text: string, names: readonly (keyof Fields)[]): Fields
   const unknown = Object.keys(body).find((name) => !(names as readonly string[]).includes(name))
   if (unknown !== undefined)
     throw new Problem('invalid', `"${unknown.slice(0, 40)}" is no field of this request. It takes ${names.join(', ')}.`)
-  if (typeof body['owner'] === 'string' && isAccident(body['owner']))
+  if (typeof body['owner'] === 'string' && isNoId(body['owner']))
     throw new Problem('invalid', `"owner" is what a client sends for a missing value. ${FIELDS.owner.description}`)
   if ('result' in body) body['result'] = memberText(text, 'result')
   return Object.fromEntries(names.map((name) => [name, checked(name, body[name])])) as unknown as Fields

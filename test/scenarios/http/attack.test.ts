@@ -101,6 +101,19 @@ describe.skipIf(dynamodbMissing)(`transact() behind HTTP, on DynamoDB Local (${d
     },
   )
 
+  test.each<[string, (paid: Response) => Response | Promise<Response>]>([
+    ['passed its body on', (paid) => new Response(paid.body, paid)],
+    ['read it', async (paid) => new Response(await paid.text())],
+  ])('H3 the first caller gets the Response of transact(), though the handler has %s', async (_how, after) => {
+    const s = await open({ backend: dynamodb, entrance: entrances[0] as Entrance })
+    const counter = s.shared.counters?.increment('payments') as TransactItem
+    const paid = new Response('paid', { status: 201, headers: { 'set-cookie': 'a=b', location: '/1' } })
+    const handler = async () => after(await currentOperation().transact([counter], paid))
+    const pay = fetchIdempotency(handler, { store: s.app.store, operation: 'pay' })
+    const first = await s.world.run(pay(new Request('https://shop/', { method: 'POST', headers: { 'idempotency-key': 'k1' } })))
+    expect([first.status, await first.text(), [...first.headers]]).toEqual([201, 'paid', [...paid.headers]])
+  })
+
   test('H3 behind fetch transact() takes the Response; what is none is refused before anything is written', async () => {
     const s = await open({ backend: dynamodb, entrance: entrances[0] as Entrance })
     const counter = s.shared.counters?.increment('payments') as TransactItem
