@@ -239,9 +239,9 @@ export class Lease {
     else this.pause()
   }
 
-  /** What the code has returned is still being read, with this signal perhaps: it does not abort any more. */
+  /** What the code has returned is still being read, with this signal perhaps: it does not abort any more, unless it has by now. */
   silence(): void {
-    this.#isSilent = true
+    this.#isSilent ||= !this.hasEndedEarly
   }
 
   /** No timer is left, and the signal aborts. The first end counts. */

@@ -1,6 +1,6 @@
 import { describe, expect, test, vi } from 'vitest'
 import { AlonceError } from '../../lib/errors.ts'
-import { type AlonceEvent, acquireLock, currentLock, jsonCodec, makeLocked, withLock } from '../../lib/index.ts'
+import { type AlonceEvent, acquireLock, currentLock, jsonCodec, makeLocked, withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
@@ -14,6 +14,19 @@ function setUp() {
   const events: AlonceEvent[] = []
   return { world, memory, store, wire: store.wire, events, onEvent: (event: AlonceEvent) => events.push(event) }
 }
+
+test.each(['a lock', 'an operation'])(
+  'a Response does not take back the end of %s whose signal nobody has read yet',
+  async (kind) => {
+    const { world, memory: store, onEvent } = setUp()
+    const options = { store, key: 'k', timeoutMs: 1000, onEvent }
+    const late = vi.fn((_: { readonly signal: AbortSignal }) =>
+      sleep(store.runtime.timer, 2000).then(() => new Response('error')),
+    )
+    await world.run(kind === 'a lock' ? withLock(options, late) : withIdempotency({ ...options, operation: 'pay' }, late))
+    expect(late.mock.lastCall?.[0].signal.reason).toMatchObject({ reason: 'deadline' })
+  },
+)
 
 describe('withLock', () => {
   test('V1 a method that is given as the key without its object fails, and names no other lock', async () => {

@@ -390,7 +390,7 @@ const bugs = {
     },
     {
       name: 'a signal aborts what the caller still reads',
-      find: '    this.#isSilent = true\n',
+      find: '    this.#isSilent ||= !this.hasEndedEarly\n',
       replace: '',
     },
     {
