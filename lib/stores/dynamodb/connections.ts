@@ -117,12 +117,18 @@ export interface HttpRequest {
 
 const failing = new WeakSet<object>()
 
-/** The agent takes the connection that was used last, so every retry would go to the same sick host. Two failures in a row end it. */
-export function noteHealth(request: HttpRequest | undefined, isWell: boolean): void {
-  if (!request?.socket) return
+/**
+ * The agent takes the connection that was used last, so every retry would go to the same sick host. Two failures in a row end it.
+ *
+ * @returns whether it is ended
+ */
+export function noteHealth(request: HttpRequest | undefined, isWell: boolean): boolean {
+  if (!request?.socket) return false
+  const isSick = !isWell && failing.has(request.socket)
+  if (isSick) request.shouldKeepAlive = false
   if (isWell) failing.delete(request.socket)
-  else if (failing.has(request.socket)) request.shouldKeepAlive = false
   else failing.add(request.socket)
+  return isSick
 }
 
 const shared = new WeakMap<object, Connections>()

@@ -291,4 +291,24 @@ describe.each(clients)('%s, on real sockets', (_name, clientOptions) => {
     for (const key of ['a', 'b']) await store.read(lockKey(key))
     expect(sockets).toHaveLength(connections)
   })
+
+  test('I48 leaves those that were idle beside it too: they may all lead to the sick host', async () => {
+    const sockets: Socket[] = []
+    const all = Promise.withResolvers<void>()
+    let sick: readonly Socket[] = []
+    const server = createServer(async (request, response) => {
+      if (sockets.push(request.resume().socket) === 11) all.resolve()
+      if (sockets.length > 1) await all.promise
+      response.writeHead(sick.includes(request.socket) ? 500 : 200, { 'x-amzn-requestid': 'id' }).end('{}')
+    })
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    onTestFinished(() => server.close().closeAllConnections())
+    const config = { region: 'eu-central-1', endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, credentials }
+    const store = dynamodbStore({ tableName: 'alonce', requestTimeoutMs: 10_000, ...clientOptions(config) })
+    await store.read(lockKey('first'))
+    await Promise.all(Array.from({ length: 10 }, (_, key) => store.read(lockKey(key))))
+    sick = [...sockets]
+    await store.read(lockKey('last'))
+    expect(sockets.length - sick.length).toBeLessThan(7)
+  })
 })
