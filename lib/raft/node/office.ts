@@ -8,12 +8,11 @@ const MAX_BACK_OFF = 16
 /** In election timeouts. A disk that is merely slow keeps its leader: the election might never end. */
 const MAX_IN_THE_WAY = 25
 
-/** Another voter has written more than the leader. With those that the leader can't bring up to date, such voters are a majority. */
-function mayWriteWithout({ id, progress }: RaftStatus): boolean {
-  const written = progress.find((each) => each.id === id)?.match ?? 0
-  const voters = progress.filter(({ isLearner }) => !isLearner)
-  const able = voters.filter((each) => each.match > written || !each.recentActive || each.state !== 'replicate')
-  return able.some(({ match }) => match > written) && able.length > voters.length / 2
+/** Another voter has written all entries. With those that the leader can't bring up to date, such voters are a majority. */
+function mayWriteWithout({ id, lastIndex, progress }: RaftStatus): boolean {
+  const others = progress.filter((each) => each.id !== id && !each.isLearner)
+  const able = others.filter(({ match, recentActive, state }) => match === lastIndex || !recentActive || state !== 'replicate')
+  return able.some(({ match }) => match === lastIndex) && able.length > (others.length + 1) / 2
 }
 
 /** Whether this member leads, and who does otherwise, as of the last `Ready`. */

@@ -115,11 +115,18 @@ export class ClusterLink implements Link {
     this.#cancelDoubt = undefined
   }
 
-  /** A connection may lead to another member than its name does by now, after stale DNS or a replacement. They are made anew in turn. */
+  /**
+   * A connection may lead to another member than its name does by now, after stale DNS or a replacement. They are made anew in turn, and
+   * two to one member at once.
+   */
   #doubt(): void {
-    const [oldest] = this.#followers
+    const all = [...this.#followers]
+    const hasTwin = (link: SocketLink): boolean => all.some((other) => other !== link && other.member === link.member)
     this.#cancelDoubt = undefined
-    if (oldest && this.#followers.delete(oldest)) oldest.reset(new Error('No member says that it leads'))
+    for (const link of all.filter((one, place) => place === 0 || (one.member && hasTwin(one)))) {
+      this.#followers.delete(link)
+      link.reset(new Error('No member says that it leads'))
+    }
   }
 
   #linkTo(address: string): SocketLink {

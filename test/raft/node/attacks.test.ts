@@ -87,6 +87,19 @@ describe('a disk that hangs', () => {
     expect(await cluster.execute(await cluster.leader(followers), 'next')).toBe('2:next')
   })
 
+  test('R11 so does one that has written all entries, and hangs in the commit of a change of members', async () => {
+    const { cluster, lead, followers } = await threeMembers()
+    for (const id of followers) cluster.pause(id, 40)
+    cluster
+      .node(lead)
+      .changeMembers({ transition: 'auto', changes: [{ type: 'add-learner', id: 4 as MemberId }], context: '' }, String)
+    await cluster.run(30)
+    cluster.member(lead).diskMs = 600_000
+    await cluster.run(4000)
+    expect(cluster.node(lead).status().role).toBe('follower')
+    expect(await cluster.execute(await cluster.leader(followers), 'next')).toBe('1:next')
+  })
+
   test('R11 but not if one of them can’t write either: reads go on', async () => {
     const { cluster, lead, followers } = await threeMembers()
     for (const id of [lead, ...followers.slice(1)]) cluster.member(id).disk.capacityBytes = 0

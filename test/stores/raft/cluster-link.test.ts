@@ -34,7 +34,13 @@ test.each([
   expect(await askFor(20_000)).toBe('done')
 })
 
-test('and though a member that was replaced says only that its disk is full', async () => {
+test('two connections to one member are doubted at once: one after another, five would outlast a short lease', async () => {
+  const { cluster, askFor } = await behind([1, 2, 3, 4, 4])
+  Object.assign(cluster, { leader: 5, routes: [1, 2, 3, 4, 5] })
+  expect(await askFor(4000)).toBe('done')
+})
+
+test('a client finds the leader, though a member that was replaced says only that its disk is full', async () => {
   const { cluster, askFor } = await behind([4, 2, 3])
   Object.assign(cluster, { leader: 1, full: 4, routes: [1, 2, 3] })
   expect(await askFor(20_000)).toBe('done')
