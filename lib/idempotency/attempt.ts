@@ -140,8 +140,8 @@ export class Attempt {
     if (this.claim.lease.end || policy === 'hold') this.isInDoubt = true
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
-    const transacted = await this.afterTransaction()
     const isFailure = policy === 'retry' || policy === 'hold'
+    const transacted = await this.afterTransaction(isFailure)
     if (transacted) {
       if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : this.#successorsOutcome())
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
@@ -206,7 +206,7 @@ export class Attempt {
   async #fail(error: unknown): Promise<void> {
     const policy = this.claim.policyFor(error)
     if (policy === 'hold') this.isInDoubt = true
-    const transacted = await this.afterTransaction()
+    const transacted = await this.afterTransaction(true)
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
     if (isOpen && policy === 'store') await this.#storeError(error)
@@ -237,8 +237,11 @@ export class Attempt {
   }
 
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */
-  async afterTransaction(): Promise<TransactionOutcome | undefined> {
+  async afterTransaction(hasFailed = false): Promise<TransactionOutcome | undefined> {
     if (this.#transaction !== undefined) await this.#transaction.catch(() => undefined)
+    // The caller's own may have been rolled back: a step that is aborted now would be taken again.
+    const mayBeUndone = hasFailed && this.#transacted?.outcome === 'completed' && this.#transacted.within
+    if (mayBeUndone && this.#checkpoints?.isAtWork) await this.#checkpoints.settle()
     if (this.#transacted) this.claim.lease.finish('finished')
     return this.#transacted
   }

@@ -1,7 +1,7 @@
 import { isPlain } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
-import { canonicalKey, escapePart, type KeyPart, PROMISE } from '../records/key.ts'
+import { canonicalKey, escapePart, type KeyPart, MAX_CANONICAL_CHARS, PROMISE } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
 import { sha256 } from '../runtime.ts'
 import { isHollow, nameOf } from './result-encoding.ts'
@@ -35,9 +35,9 @@ export const isAccident = (key: string): boolean =>
 export const isNoId = (id: string): boolean => isAccident(id) || /^0{8}(-?0{4}){6}$/.test(id)
 
 function canonicalParts(key: KeyPart): string {
-  const text = canonicalKey(
-    (Array.isArray(key) ? key : [key]).map((part) => (typeof part === 'string' && ACCIDENT.test(part) ? undefined : part)),
-  )
+  // So many are refused anyway, and a sparse array may have billions.
+  const parts = Array.isArray(key) ? key.slice(0, MAX_CANONICAL_CHARS) : [key]
+  const text = canonicalKey(parts.map((part) => (typeof part === 'string' && ACCIDENT.test(part) ? undefined : part)))
   // What decoders put in place of any bytes that are no UTF-8: many ids would be one.
   if (text.includes('\uFFFD'))
     throw new AlonceError('KEY_INVALID', "A key may not contain U+FFFD: take toString('hex') of bytes.")
@@ -107,7 +107,7 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   if (typeof value === 'number') checkNumber(value)
   if (typeof value === 'string') checkText(value)
   if (typeof value !== 'object' || value === null) return value
-  if (isList(value)) return Array.from({ length: value.length }, (_, index) => bare(value[index]))
+  if (Array.isArray(value)) return itemsOf(value)
   if (isPromise(value) || isPromise(given)) throw unfit('is a promise: it must be there at once')
   if (isHollow(value) || Symbol.iterator in value || hasGetters(value))
     throw unfit(`holds a ${nameOf(value)}, which JSON does not show whole: make a plain object or array of it`)
@@ -115,9 +115,17 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   return Object.fromEntries(names.map((member) => [member, bare((value as { readonly [name: string]: unknown })[member])]))
 }
 
-/** An array without other members, which JSON would drop. Those of a match say only where it was found. */
-const isList = (value: object): value is unknown[] =>
-  Array.isArray(value) && (Object.keys(value).length <= value.length || 'input' in value)
+/** One field of a form, `x[4000000000]`, makes an array whose JSON would fill the memory. */
+const MAX_HOLES = 100
+
+/** JSON would drop named members, which come last. Those of a match say only where it was found. */
+function itemsOf(list: readonly unknown[]): unknown[] {
+  const names = Object.keys(list)
+  const isNamed = !(Number(names.at(-1) ?? -1) < list.length || ('input' in list && 'index' in list))
+  if (isNamed || list.length - names.length > MAX_HOLES)
+    throw unfit('holds an array with named members or many holes: make a plain array of it')
+  return Array.from({ length: list.length }, (_, index) => bare(list[index]))
+}
 
 /** Without the `toJSON` of a `Buffer`, which makes a list of all its bytes. */
 const bare = (value: unknown): unknown =>

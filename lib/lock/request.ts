@@ -40,7 +40,7 @@ export function lockRequests<A extends readonly unknown[]>(
   }
   if (!several) return [requestFor(key)]
   if (!Array.isArray(key)) throw new AlonceError('KEY_INVALID', 'What "keys" returns must be an array of keys.')
-  const byName = new Map(key.map(requestFor).map((request) => [request.name, request]))
+  const byName = new Map(Array.from(key, requestFor).map((request) => [request.name, request]))
   const [first, ...others] = byName.values()
   if (!first) throw new AlonceError('KEY_MISSING', '"keys" names no lock. Give it at least one key.')
   if (others.length >= MAX_KEYS)

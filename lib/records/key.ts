@@ -12,7 +12,7 @@ export type KeyPart =
   | readonly KeyPart[]
   | { readonly [name: string]: KeyPart }
 
-const MAX_CANONICAL_CHARS = 65_536
+export const MAX_CANONICAL_CHARS = 65_536
 const MAX_DEPTH = 32
 const MAX_NAME_BYTES = 1024
 /** What a template makes of every promise. */

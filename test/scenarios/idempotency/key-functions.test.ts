@@ -38,6 +38,18 @@ test.each<[string, () => unknown]>([
 test('a fingerprint may not hide members in an array, but may be a match', async () => {
   const pay = (payload: unknown) => withIdempotency({ ...once(), key: 1, fingerprint: () => payload as never }, () => 'paid')
   await expect(pay(Object.assign(['voucher'], { cents: 5 }))).rejects.toMatchObject({ code: 'KEY_INVALID' })
-  await expect(pay({ byEan: Object.assign([], { 4006381333931: 5 }) })).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  await expect(pay({ byEan: Object.assign([], { 17: 1, 4006381333931: 5 }) })).rejects.toMatchObject({ code: 'KEY_INVALID' })
   expect(await pay('5 EUR'.match(/\d+/))).toBe('paid')
+})
+
+test('a form’s field `x[1000000]` is refused before its holes are walked; `x[1]` is not', async () => {
+  let looks = 0
+  const count = (how: 'get' | 'has') => (list: string[], name: string | symbol) => ++looks && Reflect[how](list, name)
+  const sparse = new Proxy<string[]>(Object.assign([], { 1000000: 'a' }), { get: count('get'), has: count('has') })
+  const pay = (x: string[]) => withIdempotency({ ...once(), key: 1, fingerprint: () => ({ x }) }, () => 'paid')
+  await expect.soft(pay(sparse)).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  await expect.soft(withIdempotency({ ...once(), key: sparse }, () => 1)).rejects.toMatchObject({ code: 'KEY_MISSING' })
+  await expect.soft(acquireLock({ ...common(), keys: sparse })).rejects.toMatchObject({ code: 'KEY_MISSING' })
+  expect(looks).toBeLessThan(100_000)
+  expect(await pay(Object.assign([], { 1: 'a' }))).toBe('paid')
 })

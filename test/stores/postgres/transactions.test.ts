@@ -258,6 +258,26 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     expect(told).toBe('failed')
   })
 
+  test('I34 after a rollback that follows complete, the error waits for a step that is under way', async () => {
+    const p = payment()
+    let fees = 0
+    const pay = () =>
+      p.call((operation) => {
+        const booked = database.begin(async ({ within }) => {
+          await operation.complete('paid', { within })
+          if (operation.attempt === 1) throw new Error('at COMMIT')
+        })
+        const fee = operation.checkpoint('fee', async () => {
+          fees++
+          await booked.catch(() => pool.query('SELECT 1'))
+          operation.signal.throwIfAborted()
+        })
+        return Promise.all([fee, booked])
+      })
+    await expect(pay()).rejects.toThrow('at COMMIT')
+    expect([await pay(), fees]).toEqual(['paid', 1])
+  })
+
   test('V4 not even when it was told in a savepoint', async () => {
     const p = payment()
     const zombie = p.call(async (operation) => {
