@@ -42,7 +42,8 @@ const SPARED_CONNECTIONS = 3
  */
 const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|MASTERDOWN|^MOVED /.test(error.message)
 
-const SICK = /\b(NOREPLICAS|LOADING|BUSY|MISCONF|OOM)\b/
+/** In time-outs. A long script or a full memory mostly passes, and the server may refuse a new login. */
+const SICK_PATIENCE = 5
 
 /**
  * Tells of each error whether to connect anew. A sick primary may have a successor that it has not heard of. But it may have none, and
@@ -50,9 +51,16 @@ const SICK = /\b(NOREPLICAS|LOADING|BUSY|MISCONF|OOM)\b/
  */
 function leaving(pauseMs: number): (error: unknown) => boolean {
   let leftAtMs = Number.NEGATIVE_INFINITY
+  const sick = { sinceMs: 0, lastMs: Number.NEGATIVE_INFINITY }
+  const staysSick = (nowMs: number): boolean => {
+    if (nowMs - sick.lastMs > SICK_PATIENCE * pauseMs) sick.sinceMs = nowMs
+    sick.lastMs = nowMs
+    return nowMs - sick.sinceMs > SICK_PATIENCE * pauseMs
+  }
   return (error) => {
-    const nowMs = systemRuntime.clock.monotonic()
-    if (!SICK.test(String(error)) || nowMs - leftAtMs < pauseMs) return isDemoted(error)
+    const [said, nowMs] = [String(error), systemRuntime.clock.monotonic()]
+    const isSuspect = /\b(BUSY|MISCONF|OOM)\b/.test(said) ? staysSick(nowMs) : /NOREPLICAS|LOADING/.test(said)
+    if (!isSuspect || nowMs - leftAtMs < pauseMs) return isDemoted(error)
     leftAtMs = nowMs
     return true
   }

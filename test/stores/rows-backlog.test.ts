@@ -309,6 +309,27 @@ test('a shard that hangs holds up no new work for the others, however much there
   expect(served).toBe(500)
 })
 
+test('ten shards are sent no more at once than one: they may share a line', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const database = new MemoryRows(() => world.now)
+  let sent = 0
+  const rows: Rows = {
+    name: 'shards',
+    shardOf: (key) => key.at(-1),
+    load: (key) => {
+      sent++
+      return sleep(runtime.timer, 20).then(() => database.load(key))
+    },
+    swap: () => expect.unreachable(),
+  }
+  const store = rowStore(rows, { runtime })
+  const reads = Promise.all(Array.from({ length: 1000 }, (_, key) => store.read(`k${key}` as RecordKey)))
+  await world.advance(30)
+  expect(sent).toBe(200)
+  await world.run(reads)
+})
+
 const request = (rank: Rank = 'begun', chars = 0): Request => ({ key: 'k', chars, rank, timeoutMs: 1000 })
 
 /** Sends as many as are admitted. */

@@ -349,12 +349,18 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
   test.each([
     ['ioredis', withIoredis],
     ['redis', withNodeRedis],
-  ])('%s, if it is out of memory, can’t save, or hangs in a script', async (name, connected) => {
+  ])('%s, if it stays out of memory, can’t save, or hangs in a script', async (name, connected) => {
     for (const word of ['OOM', 'MISCONF', 'BUSY']) {
       const { client, close } = (await connected(serverUrl('redis'), 60_000)) ?? notInstalled(name, name)
       onTestFinished(close)
       const before = await client.sendCommand(['CLIENT', 'ID'])
-      await expect(client.sendCommand(['EVAL', `return redis.error_reply('${word} so it is')`, '0'])).rejects.toThrow(word)
+      using clock = vi.spyOn(performance, 'now')
+      // In time-outs: two short spells, and one that lasts.
+      for (const time of [1, 20, 40, 43, 46]) {
+        clock.mockReturnValue(time * 60_000)
+        expect(await client.sendCommand(['CLIENT', 'ID'])).toBe(before)
+        await expect(client.sendCommand(['EVAL', `return redis.error_reply('${word} so it is')`, '0'])).rejects.toThrow(word)
+      }
       await expect.poll(() => client.sendCommand(['CLIENT', 'ID'])).toBeGreaterThan(Number(before))
     }
   })

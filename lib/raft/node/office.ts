@@ -5,8 +5,8 @@ import { type RaftStatus, transferTarget } from '../core/status.ts'
 import type { LogWriter } from './log-writer.ts'
 
 const MAX_BACK_OFF = 16
-/** In election timeouts. A disk that is merely slow keeps its leader: the election might never end. */
-const MAX_IN_THE_WAY = 25
+/** In election timeouts. Many, for the disk may only be slow and the others down: then no election ends. */
+const MAX_IN_THE_WAY = 75
 
 /** Another voter has written all entries. With those that the leader can't bring up to date, such voters are a majority. */
 function mayWriteWithout({ id, lastIndex, progress }: RaftStatus): boolean {

@@ -81,12 +81,14 @@ export class Connections {
 
   /**
    * Before a request. @returns what to do if it breaks: the connections that were idle beside it have probably died with it, while the
-   * environment was frozen. Not those that have been answered since: perhaps only no new one can be made.
+   * environment was frozen. Not those that have been answered since: perhaps only no new one can be made. For the same
+   * reason one is spared beside a sick one, though all may lead to its host.
    */
-  watchIdle(): () => void {
+  watchIdle(): (how: { readonly isBroken: boolean; readonly isSick: boolean }) => void {
     const before = this.#idle().map((socket) => [socket, socket.bytesRead] as const)
-    return () => {
-      const idle = this.#idle()
+    return ({ isBroken, isSick }) => {
+      if (!(isBroken || isSick)) return
+      const idle = this.#idle().slice(isBroken ? 0 : 1)
       for (const [socket, bytesRead] of before) if (socket.bytesRead === bytesRead && idle.includes(socket)) socket.destroy()
     }
   }

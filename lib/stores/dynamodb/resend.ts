@@ -76,7 +76,7 @@ export class RetryingSender {
           call.resent ||= request.writes && log.isRepeated
           throw log.outdated
         }
-        if (log.isBroken) dropIdle()
+        dropIdle(log)
         const verdict = judge(error, tableName)
         if (request.writes && mayBeApplied(verdict, log)) call.resent = true
         if (verdict.kind === 'refused') return connections.count({ refused: true, item: verdict.item, by: verdict.by })

@@ -27,8 +27,10 @@ export class RequestLog {
   #isRefused = false
   /** An earlier request than the last may have been applied. */
   isRepeated = false
-  /** The last request went out, and no response came, or one of a sick host. */
+  /** The last request went out, and no response came. */
   isBroken = false
+  /** Its connection was ended for its errors. */
+  isSick = false
   /** The last response was not DynamoDB's, whose every one has a request id: a proxy answered, and its clock may be wrong. */
   isForeign = false
   /** The key was refused, which the transport tells only when it has a new one. */
@@ -66,11 +68,12 @@ export class RequestLog {
     this.isBroken = true
     call.onRequest()
     const result = await request()
+    this.isBroken = false
     const received = call.onAnswer()
     const { statusCode = 0, headers = {}, body } = (result.response ?? {}) as RawResponse
     this.isForeign = header(headers, 'x-amzn-requestid') === undefined
     const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
-    this.isBroken = noteHealth(body?.req, isAnswered)
+    this.isSick = noteHealth(body?.req, isAnswered)
     this.#isRefused = isAnswered && statusCode >= 300
     if (isAnswered) this.#clock.observe({ stampMs: Date.parse(header(headers, 'date') ?? ''), sent, received })
     return result

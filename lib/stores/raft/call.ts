@@ -20,7 +20,7 @@ const FAILURE_MS = [25, 400] as const
 const MIN_PAUSE_MS = 5
 /** Of a call's time. A request that had less was sent again, perhaps on a connection that is just beginning. */
 const WAITED_SHARE = 2 / 3
-/** A connection that talks, but for so long has answered nothing in time, is made anew: the next may take another path. */
+/** A connection that talks, but for so long has answered nothing in time, gets a rival, which may take another path. */
 const MAX_LATE_MS = 10_000
 
 /**
@@ -108,7 +108,8 @@ export class ServerCall extends Call {
         resolve({ outcome: 'unanswered', cause, wasSent })
         const hasWaited = this.at.monotonic - sent.monotonic >= this.#server.totalTimeoutMs * WAITED_SHARE
         const isLate = link.heard !== heard && !this.hasMetTransfer && silence.isLateTooLong(this.at.monotonic)
-        if (uploads.giveUp(this, wasSent ? body.byteLength : 0, hasWaited) || isSilent || isLate) link.reset(cause)
+        if (uploads.giveUp(this, wasSent ? body.byteLength : 0, hasWaited) || isSilent) link.reset(cause)
+        else if (isLate) link.tryAnother?.(this.#server.requestTimeoutMs)
       })
     })
   }

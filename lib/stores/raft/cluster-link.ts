@@ -64,6 +64,10 @@ export class ClusterLink implements Link {
     this.#search()
   }
 
+  tryAnother(withinMs: number): void {
+    this.#leader.tryAnother(withinMs)
+  }
+
   close(): void {
     // The leader's first: its failed requests begin a search.
     for (const link of [this.#leader, ...this.#links.values()]) link.reset(new Error('The store was closed'))

@@ -38,10 +38,10 @@ export class SocketLink implements Link {
   readonly #pending = new Map<number, Frame & { readonly done: Done }>()
   #connection: Connection | undefined
   /**
-   * A handshake that was given up, and goes on. After a restart, those of a whole fleet share the server: if each were begun anew after a
+   * The handshake of `tryAnother`, or one that was given up. After a restart, those of a whole fleet share the server: if each were begun anew after a
    * time-out, none would ever end.
    */
-  #slow: Connection | undefined
+  #beside: Connection | undefined
   #lastId = 0
   readonly #meet: (hello: ServerHello) => Error | undefined
   /** Of the open connection. */
@@ -80,15 +80,24 @@ export class SocketLink implements Link {
   giveUp(cause: Error): void {
     const connection = this.#connection
     if (!connection) return
-    if (!this.#slow && !connection.open && connection.upgrade.socket?.connecting === false) {
-      this.#slow = connection
-      systemRuntime.timer.after(SLOW_HANDSHAKE_MS, () => connection === this.#slow && this.#fail(connection, cause), 'background')
+    if (!this.#beside && !connection.open && connection.upgrade.socket?.connecting === false) {
+      this.#keepBeside(connection, SLOW_HANDSHAKE_MS)
       this.#disconnect(cause)
     } else this.#fail(connection, cause)
   }
 
+  tryAnother(withinMs: number): void {
+    if (!this.#beside && this.#connection?.open) this.#keepBeside(this.#connect(), withinMs)
+  }
+
+  #keepBeside(connection: Connection, ms: number): void {
+    const end = (): unknown => connection === this.#beside && this.#fail(connection, new Error('The handshake took too long'))
+    this.#beside = connection
+    systemRuntime.timer.after(ms, end, 'background')
+  }
+
   reset(cause: Error): void {
-    for (const connection of [this.#slow, this.#connection]) if (connection) this.#fail(connection, cause)
+    for (const connection of [this.#beside, this.#connection]) if (connection) this.#fail(connection, cause)
   }
 
   #connect(): Connection {
@@ -98,9 +107,10 @@ export class SocketLink implements Link {
     upgrade.on('response', (response) => this.#fail(connection, refusalOf(this.#endpoint, response)))
     upgrade.on('upgrade', (response, socket, head) => {
       // The first that is through serves.
-      const other = connection === this.#slow ? this.#connection : this.#slow
+      const other = connection === this.#beside ? this.#connection : this.#beside
+      if (other?.open) this.#fail(other, new Error('Another connection is quicker'))
       this.#connection = connection
-      this.#slow = undefined
+      this.#beside = undefined
       other?.upgrade.destroy()
       if (this.#greet(helloIn(response))) this.#open(connection, socket, head)
       else socket.destroy()
@@ -146,7 +156,7 @@ export class SocketLink implements Link {
 
   #fail(connection: Connection, cause: Error): void {
     ;(connection.open?.socket ?? connection.upgrade).destroy()
-    if (connection === this.#slow) this.#slow = undefined
+    if (connection === this.#beside) this.#beside = undefined
     if (connection === this.#connection) this.#disconnect(cause)
   }
 

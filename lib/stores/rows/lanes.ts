@@ -17,6 +17,7 @@ export class Lanes {
   readonly runtime: Runtime
   readonly activity: Activity
   readonly #byShard = new Map<string | undefined, Lane>()
+  readonly #busy = new Set<Line>()
 
   constructor(runtime: Runtime) {
     this.runtime = runtime
@@ -24,7 +25,7 @@ export class Lanes {
   }
 
   to(shard: string | undefined): Lane {
-    const lane = this.#byShard.get(shard) ?? { line: new Line(), backlog: new Backlog() }
+    const lane = this.#byShard.get(shard) ?? { line: new Line(this.#busy), backlog: new Backlog() }
     this.#byShard.set(shard, lane)
     if (this.#byShard.size > MAX_LANES) this.#byShard.delete(this.#byShard.keys().next().value)
     return lane

@@ -9,8 +9,18 @@ const MAX_AT_ONCE = 100
  */
 export class Line {
   readonly #waiting = new Set<() => void>()
-  #free = MAX_AT_ONCE
+  readonly #busy: Set<Line>
+  #taken = 0
   #served = 0
+
+  /** `busy`: the lines of one client that have places taken. Each gets an equal part of them. */
+  constructor(busy: Set<Line>) {
+    this.#busy = busy
+  }
+
+  get #hasRoom(): boolean {
+    return this.#taken < MAX_AT_ONCE / this.#busy.size
+  }
 
   /**
    * Sets the call's `stepAside`: the database answers, but the row is busy, or denied. Those behind need not wait for that.
@@ -18,7 +28,8 @@ export class Line {
    * @throws AlonceError `STORE_UNAVAILABLE` when those in front are not served either, or the caller's own time is over
    */
   async take<T>(call: RowsCall, work: () => Promise<T>): Promise<T> {
-    if (this.#free > 0) this.#free--
+    this.#busy.add(this)
+    if (this.#hasRoom && this.#waiting.size === 0) this.#taken++
     else await this.#wait(call)
     let hasPlace = true
     const stepAside = (): void => {
@@ -53,10 +64,13 @@ export class Line {
   }
 
   #passOn(): void {
-    const [next] = this.#waiting
-    if (next) {
+    this.#taken--
+    for (const next of this.#waiting) {
+      if (!this.#hasRoom) break
+      this.#taken++
       this.#waiting.delete(next)
       next()
-    } else this.#free++
+    }
+    if (this.#taken === 0) this.#busy.delete(this)
   }
 }

@@ -80,7 +80,7 @@ describe('a disk that hangs', () => {
     if (how === 'hangs') cluster.member(lead).diskMs = 600_000
     else cluster.member(lead).disk.capacityBytes = 0
     cluster.submit(lead, new Uint8Array(2 * MIB))
-    await cluster.run(1000)
+    await cluster.run(6000)
     expect(cluster.node(lead).status().role).toBe('leader')
     await cluster.run(3000)
     expect(cluster.node(lead).status().role).toBe('follower')
@@ -95,7 +95,7 @@ describe('a disk that hangs', () => {
       .changeMembers({ transition: 'auto', changes: [{ type: 'add-learner', id: 4 as MemberId }], context: '' }, String)
     await cluster.run(30)
     cluster.member(lead).diskMs = 600_000
-    await cluster.run(4000)
+    await cluster.run(9000)
     expect(cluster.node(lead).status().role).toBe('follower')
     expect(await cluster.execute(await cluster.leader(followers), 'next')).toBe('1:next')
   })
@@ -104,7 +104,7 @@ describe('a disk that hangs', () => {
     const { cluster, lead, followers } = await threeMembers()
     for (const id of [lead, ...followers.slice(1)]) cluster.member(id).disk.capacityBytes = 0
     cluster.submit(lead, new Uint8Array(2 * MIB))
-    await cluster.run(6000)
+    await cluster.run(12_000)
     const read = cluster.read(lead)
     await cluster.run(100)
     expect(read.outcome?.outcome).toBe('ready')

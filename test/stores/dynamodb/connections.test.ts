@@ -292,14 +292,21 @@ describe.each(clients)('%s, on real sockets', (_name, clientOptions) => {
     expect(sockets).toHaveLength(connections)
   })
 
-  test('I48 leaves those that were idle beside it too: they may all lead to the sick host', async () => {
+  test.each([
+    [100, 11],
+    [2, 10],
+  ])('I48 leaves all but one that were idle beside it too: after up to %i errors, %i were used', async (errors, used) => {
     const sockets: Socket[] = []
     const all = Promise.withResolvers<void>()
     let sick: readonly Socket[] = []
     const server = createServer(async (request, response) => {
       if (sockets.push(request.resume().socket) === 11) all.resolve()
       if (sockets.length > 1) await all.promise
-      response.writeHead(sick.includes(request.socket) ? 500 : 200, { 'x-amzn-requestid': 'id' }).end('{}')
+      response
+        .writeHead(sick.includes(request.socket) && sockets.length - sick.length <= errors ? 500 : 200, {
+          'x-amzn-requestid': 'id',
+        })
+        .end('{}')
     })
     await once(server.listen(0, '127.0.0.1'), 'listening')
     onTestFinished(() => server.close().closeAllConnections())
@@ -310,5 +317,6 @@ describe.each(clients)('%s, on real sockets', (_name, clientOptions) => {
     sick = [...sockets]
     await store.read(lockKey('last'))
     expect(sockets.length - sick.length).toBeLessThan(7)
+    expect(new Set(sockets.slice(1)).size).toBe(used)
   })
 })

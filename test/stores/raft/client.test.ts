@@ -94,6 +94,7 @@ function acknowledging() {
     },
     send: () => () => true,
     reset,
+    tryAnother: vi.fn(),
   }
   const runtime = world.client()
   const shared = { link, clock: new ServerClock(runtime.clock, 1), silence: new Silence(), uploads: new Uploads() }
@@ -145,7 +146,7 @@ test.each([
   ['none', 2],
   ['some', 0],
 ])(
-  'I11 a connection that talks, and answers %s of its requests in time, is made anew %i times in 30 seconds',
+  'I11 a connection that talks, and answers %s of its requests in time, gets a rival %i times in 30 seconds',
   async (few, ends) => {
     const { world, reset, ask, link } = acknowledging()
     for (let second = 0; second < 30; second++) {
@@ -157,7 +158,8 @@ test.each([
       void ask(100)
       await world.advance(1000)
     }
-    expect(reset).toHaveBeenCalledTimes(ends)
+    expect(link.tryAnother).toHaveBeenCalledTimes(ends)
+    expect(reset).not.toHaveBeenCalled()
   },
 )
 

@@ -19,7 +19,7 @@ async function behind(routes: number[], informed = 0) {
     return last
   }
   expect(await askFor(4000)).not.toBe('done')
-  return { cluster, askFor }
+  return { cluster, askFor, link }
 }
 
 test.each([
@@ -44,6 +44,16 @@ test('a client finds the leader, though a member that was replaced says only tha
   const { cluster, askFor } = await behind([4, 2, 3])
   Object.assign(cluster, { leader: 1, full: 4, routes: [1, 2, 3] })
   expect(await askFor(20_000)).toBe('done')
+})
+
+test.each([
+  ['stays if no other can be made', 0, 'done'],
+  ['gives way to one that is made in time', 2, 'not-leader'],
+])('a slow connection %s', async (_what, reached, outcome) => {
+  const { cluster, askFor, link } = await behind([1])
+  Object.assign(cluster, { leader: 1, routes: [reached] })
+  link.tryAnother(60_000)
+  expect(await askFor(2000)).toBe(outcome)
 })
 
 test('an election of a few seconds costs no connection, and a longer one few', async () => {
