@@ -121,7 +121,8 @@ const MAX_HOLES = 100
 /** JSON would drop named members, which come last. Those of a match say only where it was found. */
 function itemsOf(list: readonly unknown[]): unknown[] {
   const names = Object.keys(list)
-  const isNamed = !(Number(names.at(-1) ?? -1) < list.length || ('input' in list && 'index' in list))
+  const last = names.at(-1) ?? '0'
+  const isNamed = !((/^(0|[1-9]\d*)$/.test(last) && Number(last) <= list.length) || ('input' in list && 'index' in list))
   if (isNamed || list.length - names.length > MAX_HOLES)
     throw unfit('holds an array with named members or many holes: make a plain array of it')
   return Array.from({ length: list.length }, (_, index) => bare(list[index]))

@@ -89,3 +89,11 @@ const unable = ({ call }: Claim): AlonceError =>
     'store',
     `is "${call.plan.store.name}", which has no transactions like this. transact() needs dynamodbStore(), complete() postgresStore().`,
   )
+
+/** Whether the caller's own transaction is known to have taken its completion back. Asks once, and never throws. */
+export async function isRolledBack(claim: Claim, transacted: TransactionOutcome | undefined): Promise<boolean> {
+  if (transacted?.outcome !== 'completed') return false
+  const timeoutMs = claim.call.limit.requestMs(claim.startTiming().startedAt)
+  const ending = await claim.lease.fromOrigin(() => transacted.within?.ending({ timeoutMs }).catch(() => undefined))
+  return typeof ending === 'object'
+}

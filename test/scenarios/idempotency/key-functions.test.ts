@@ -39,6 +39,7 @@ test('a fingerprint may not hide members in an array, but may be a match', async
   const pay = (payload: unknown) => withIdempotency({ ...once(), key: 1, fingerprint: () => payload as never }, () => 'paid')
   await expect(pay(Object.assign(['voucher'], { cents: 5 }))).rejects.toMatchObject({ code: 'KEY_INVALID' })
   await expect(pay({ byEan: Object.assign([], { 17: 1, 4006381333931: 5 }) })).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  await expect(pay(Object.assign([1], { '-1': 5 }))).rejects.toMatchObject({ code: 'KEY_INVALID' })
   expect(await pay('5 EUR'.match(/\d+/))).toBe('paid')
 })
 

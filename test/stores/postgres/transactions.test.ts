@@ -269,13 +269,25 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
         })
         const fee = operation.checkpoint('fee', async () => {
           fees++
-          await booked.catch(() => pool.query('SELECT 1'))
+          await booked.catch(() => undefined)
+          for (let trips = 0; trips < 30; trips++) await pool.query('SELECT 1')
           operation.signal.throwIfAborted()
         })
         return Promise.all([fee, booked])
       })
     await expect(pay()).rejects.toThrow('at COMMIT')
     expect([await pay(), fees]).toEqual(['paid', 1])
+  })
+
+  test.each(['committed', 'still open'])('I34 but not if the transaction is %s: no step could be stored', async (state) => {
+    const fail = (around?: Transaction) =>
+      payment().call(async (operation) => {
+        void operation.checkpoint('endless', () => new Promise(() => undefined))
+        const complete = ({ within }: Transaction) => operation.complete('paid', { within })
+        await (around ? complete(around) : database.begin(complete))
+        throw new Error('afterwards')
+      })
+    await expect(state === 'committed' ? fail() : database.begin(fail)).rejects.toThrow('afterwards')
   })
 
   test('V4 not even when it was told in a savepoint', async () => {
