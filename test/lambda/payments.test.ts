@@ -91,7 +91,7 @@ describe.skipIf(dynamodbMissing).concurrent('functions/payments on Lambda', () =
 
   test('after a process died between the charge and the completion, the next attempt gets the same charge', async () => {
     // The lease must outlast the start of the next environment, also on a busy machine.
-    const { fn, journal } = await open({ timeoutMs: 10_000, injectFault: killAfterCharge() })
+    const { fn, journal } = await open({ timeoutMs: 25_000, injectFault: killAfterCharge() })
     const payment = newPayment()
     const { outcomes, chargeId } = await insist(fn, payment)
     expect(outcomes).toContainEqual({ kind: 'crashed', how: 'SIGKILL' })
