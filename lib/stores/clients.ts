@@ -9,6 +9,7 @@ import { lookup } from './lookup.ts'
 import { PgLogins } from './pg-logins.ts'
 import type { PostgresClient } from './postgres/store.ts'
 import type { NodeRedis } from './redis.ts'
+import { followingPrimary } from './redis-successor.ts'
 
 interface Connected<Client> {
   readonly client: Client
@@ -41,30 +42,6 @@ const SPARED_CONNECTIONS = 3
  * In cluster mode it says MOVED, and MASTERDOWN if it can't reach its successor and serves no stale data.
  */
 const isDemoted = (error: unknown): boolean => error instanceof Error && /READONLY|MASTERDOWN|^MOVED /.test(error.message)
-
-/** In time-outs. A long script or a full memory mostly passes, and the server may refuse a new login. */
-const SICK_PATIENCE = 5
-
-/**
- * Tells of each error whether to connect anew. A sick primary may have a successor that it has not heard of. But it may have none, and
- * leaving it breaks the other requests: so at most once in `pauseMs`.
- */
-function leaving(pauseMs: number): (error: unknown) => boolean {
-  let leftAtMs = Number.NEGATIVE_INFINITY
-  const sick = { sinceMs: 0, lastMs: Number.NEGATIVE_INFINITY }
-  const staysSick = (nowMs: number): boolean => {
-    if (nowMs - sick.lastMs > SICK_PATIENCE * pauseMs) sick.sinceMs = nowMs
-    sick.lastMs = nowMs
-    return nowMs - sick.sinceMs > SICK_PATIENCE * pauseMs
-  }
-  return (error) => {
-    const [said, nowMs] = [String(error), systemRuntime.clock.monotonic()]
-    const isSuspect = /\b(BUSY|MISCONF|OOM)\b/.test(said) ? staysSick(nowMs) : /NOREPLICAS|LOADING/.test(said)
-    if (!isSuspect || nowMs - leftAtMs < pauseMs) return isDemoted(error)
-    leftAtMs = nowMs
-    return true
-  }
-}
 
 /** For `pg`, which has no option for look-ups. It connects to a port and a host, or to the path of a Unix socket. */
 function pgSocket(): Socket {
@@ -268,7 +245,10 @@ function connectorOf(Base: typeof AbstractConnector): NonNullable<RedisOptions['
  */
 export async function withIoredis(url: string, timeoutMs: number): Promise<Connected<NodeRedis> | undefined> {
   const found = await import('ioredis').catch(ifMissing('ioredis'))
-  if (!found) return undefined
+  return found && followingPrimary(() => connectIoredis(found, url, timeoutMs), timeoutMs)
+}
+
+function connectIoredis(found: Omit<typeof import('ioredis'), 'default'>, url: string, timeoutMs: number): Connected<NodeRedis> {
   const redis = new found.Redis(url, {
     Connector: connectorOf(found.AbstractConnector),
     lazyConnect: true,
@@ -277,7 +257,6 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
     socketTimeout: timeoutMs,
     maxLoadingRetryTime: 250,
   })
-  const mustLeave = leaving(timeoutMs)
   let broken: unknown
   redis.on('error', (error) => {
     broken = error
@@ -302,7 +281,7 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
         try {
           return await redis.call(command, ...parts)
         } catch (error) {
-          if (mustLeave(error) && redis.stream.writable) redis.disconnect()
+          if (isDemoted(error) && redis.stream.writable) redis.disconnect()
           // The client itself says only that there is no connection.
           throw redis.status === 'end' && broken ? broken : error
         }
@@ -314,7 +293,10 @@ export async function withIoredis(url: string, timeoutMs: number): Promise<Conne
 
 export async function withNodeRedis(url: string, timeoutMs: number): Promise<Connected<NodeRedis> | undefined> {
   const found = await import('redis').catch(ifMissing('redis'))
-  if (!found) return undefined
+  return found && followingPrimary(() => connectNodeRedis(found, url, timeoutMs), timeoutMs)
+}
+
+function connectNodeRedis(found: typeof import('redis'), url: string, timeoutMs: number): Connected<NodeRedis> {
   const redis = found.createClient({
     url,
     socket: { reconnectStrategy: false, connectTimeout: timeoutMs, lookup, ...serverName(new URL(url).hostname) },
@@ -329,7 +311,6 @@ export async function withNodeRedis(url: string, timeoutMs: number): Promise<Con
   // alive for the answer: the socket does not.
   const within = <T>(ms: number, work: Promise<T>): Promise<T> =>
     work.finally(systemRuntime.timer.after(ms, () => redis.isOpen && redis.destroy()))
-  const mustLeave = leaving(timeoutMs)
   let connecting: Promise<unknown> | undefined
   return {
     client: {
@@ -343,7 +324,7 @@ export async function withNodeRedis(url: string, timeoutMs: number): Promise<Con
           redis.unref()
         }
         return within(timeoutMs, redis.sendCommand(parts)).catch((error) => {
-          if (mustLeave(error) && redis.isReady) redis.destroy()
+          if (isDemoted(error) && redis.isReady) redis.destroy()
           throw error
         })
       },

@@ -349,20 +349,45 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
   test.each([
     ['ioredis', withIoredis],
     ['redis', withNodeRedis],
-  ])('%s, if it stays out of memory, can’t save, or hangs in a script', async (name, connected) => {
-    for (const word of ['OOM', 'MISCONF', 'BUSY']) {
-      const { client, close } = (await connected(serverUrl('redis'), 60_000)) ?? notInstalled(name, name)
-      onTestFinished(close)
-      const before = await client.sendCommand(['CLIENT', 'ID'])
-      using clock = vi.spyOn(performance, 'now')
-      // In time-outs: two short spells, and one that lasts.
-      for (const time of [1, 20, 40, 43, 46]) {
-        clock.mockReturnValue(time * 60_000)
-        expect(await client.sendCommand(['CLIENT', 'ID'])).toBe(before)
-        await expect(client.sendCommand(['EVAL', `return redis.error_reply('${word} so it is')`, '0'])).rejects.toThrow(word)
+  ])(
+    '%s, if it is out of memory, can’t save, or hangs in a script; what is under way gets its answer',
+    async (name, connected) => {
+      for (const word of ['OOM', 'MISCONF', 'BUSY']) {
+        const { client, close } = (await connected(serverUrl('redis'), 60_000)) ?? notInstalled(name, name)
+        onTestFinished(close)
+        const before = await client.sendCommand(['CLIENT', 'ID'])
+        const refused = client.sendCommand(['EVAL', `return redis.error_reply('${word} so it is')`, '0'])
+        const list = `by-url:${name}:${word}`
+        const underWay = client.sendCommand(['BLPOP', list, '50'])
+        await expect(refused).rejects.toThrow(word)
+        // The old connection is blocked, so only a new one can answer.
+        const pushed: unknown[] = []
+        await expect
+          .poll(() => {
+            client.sendCommand(['RPUSH', list, 'late']).then((length) => pushed.push(length), String)
+            return pushed
+          })
+          .not.toEqual([])
+        expect(await underWay).toEqual([list, 'late'])
+        await expect.poll(() => client.sendCommand(['CLIENT', 'LIST', 'ID', String(before)])).toBe('')
       }
-      await expect.poll(() => client.sendCommand(['CLIENT', 'ID'])).toBeGreaterThan(Number(before))
-    }
+    },
+  )
+
+  test.each([
+    ['ioredis', withIoredis],
+    ['redis', withNodeRedis],
+  ])('%s keeps its connection to a sick primary if no other can be made', async (name, connected) => {
+    const primary = await startRedis(['--min-replicas-to-write', '1'])
+    onTestFinished(() => primary.stop())
+    const { client, close } = (await connected(primary.url, 60_000)) ?? notInstalled(name, name)
+    onTestFinished(close)
+    const before = await client.sendCommand(['CLIENT', 'ID'])
+    await client.sendCommand(['CONFIG', 'SET', 'maxclients', '1'])
+    await expect(client.sendCommand(['SET', 'k', '1'])).rejects.toThrow('NOREPLICAS')
+    expect(await client.sendCommand(['CLIENT', 'ID'])).toBe(before)
+    await expect.poll(() => client.sendCommand(['INFO'])).toContain('rejected_connections:1')
+    expect(await client.sendCommand(['CLIENT', 'ID'])).toBe(before)
   })
 
   test('both clients of Redis, if it was started again and loads its data', async () => {
