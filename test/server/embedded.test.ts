@@ -144,3 +144,16 @@ test('frames arrive whole, wherever the stream is cut', () => {
     }),
   )
 })
+
+test('a frame with any one bit changed ends the stream at once', () => {
+  const stream = new PassThrough()
+  const writer = new FrameWriter(stream)
+  writer.write({ id: 7, code: 1, time: { earliest: 1, latest: 2 }, body: Buffer.from('pay 10') })
+  writer.flush()
+  const bytes = stream.read() as Buffer
+  expect(new FrameReader(2 ** 32).read(bytes)).toHaveLength(1)
+  for (let bit = 0; bit < bytes.length * 8; bit++) {
+    const damaged = Buffer.from(bytes.map((byte, at) => (at === bit >> 3 ? byte ^ (1 << (bit % 8)) : byte)))
+    expect(new FrameReader(2 ** 32).read(damaged), `bit ${bit}`).toBeUndefined()
+  }
+})

@@ -4,7 +4,7 @@ import type { Hello } from '../../raft/group/peers.ts'
 import { type Endpoint, get, hostAndPort } from '../../stores/raft/endpoint.ts'
 import { HELLO_HEADER, helloIn, helloText } from '../../stores/raft/protocol.ts'
 
-export const PEER_PROTOCOL = 'alonce-peer/1'
+export const PEER_PROTOCOL = 'alonce-peer/2'
 export const PEER_PATH = '/v1/peer'
 export const HELLO_PATH = '/v1/peer/hello'
 /** The member for which the sender takes the receiver. */

@@ -29,7 +29,7 @@ export function readMessages(socket: Duplex, receive: (message: PeerMessage) => 
   }
   const read = (chunk: Buffer): void => {
     const frames = reader.read(chunk)
-    if (!frames) throw new Error('A message is too large')
+    if (!frames) throw new Error('A message is too large, or damaged')
     if (frames.length === 0) beat()
     if (frames.length === 0 || frames.some(({ body }) => body.length === 0)) socket.write('.')
     for (const { body } of frames) if (body.length > 0) take(decodeMessage(body))

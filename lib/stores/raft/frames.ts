@@ -1,4 +1,5 @@
 import type { Writable } from 'node:stream'
+import { crc32 } from 'node:zlib'
 import type { Interval } from '../../records/time.ts'
 
 export interface Frame {
@@ -10,8 +11,12 @@ export interface Frame {
   readonly body: Uint8Array
 }
 
-/** The body's length (4), id (4), code (1), earliest (8), latest (8). NaN: no time. */
-const HEAD = 25
+/**
+ * The body's length (4) and its complement (4), CRC-32 of all that follows (4), id (4), code (1), earliest (8), latest (8). NaN: no time.
+ * TCP's checksum misses some damage. The length is checked by itself, since the reader would wait for bytes that never come.
+ */
+const HEAD = 33
+const CHECKED_FROM = 12
 export const MAX_REQUEST_BYTES: number = 8 * 1024 * 1024
 export const MAX_ANSWER_BYTES: number = 64 * 1024 * 1024
 
@@ -42,12 +47,15 @@ export class FrameWriter {
     let at = 0
     for (const { id, code, time, body } of this.#frames) {
       out.writeUInt32LE(body.length, at)
-      out.writeUInt32LE(id, at + 4)
-      out[at + 8] = code
-      out.writeDoubleLE(time?.earliest ?? Number.NaN, at + 9)
-      out.writeDoubleLE(time?.latest ?? Number.NaN, at + 17)
+      out.writeInt32LE(~body.length, at + 4)
+      out.writeUInt32LE(id, at + 12)
+      out[at + 16] = code
+      out.writeDoubleLE(time?.earliest ?? Number.NaN, at + 17)
+      out.writeDoubleLE(time?.latest ?? Number.NaN, at + 25)
       out.set(body, at + HEAD)
-      at += HEAD + body.length
+      const end = at + HEAD + body.length
+      out.writeUInt32LE(checksumAt(out, at, end), at + 8)
+      at = end
     }
     this.#frames = []
     this.#bytes = 0
@@ -67,7 +75,7 @@ export class FrameReader {
     this.#maxBytes = maxBytes
   }
 
-  /** @returns the frames that `chunk` completes; `undefined` if one is too large, which ends the stream */
+  /** @returns the frames that `chunk` completes; `undefined` if one is too large or damaged, which ends the stream */
   read(chunk: Buffer): readonly Frame[] | undefined {
     this.#chunks.push(chunk)
     this.#bytes += chunk.length
@@ -76,10 +84,12 @@ export class FrameReader {
     const frames: Frame[] = []
     let at = 0
     for (; ; at += this.#neededBytes) {
-      this.#neededBytes = HEAD + (data.length - at < HEAD ? 0 : data.readUInt32LE(at))
+      this.#neededBytes = HEAD + (data.length - at < HEAD ? 0 : lengthAt(data, at))
       if (this.#neededBytes > HEAD + this.#maxBytes) return undefined
       if (data.length - at < this.#neededBytes) break
-      frames.push(frameAt(data, at, at + this.#neededBytes))
+      const end = at + this.#neededBytes
+      if (checksumAt(data, at, end) !== data.readUInt32LE(at + 8)) return undefined
+      frames.push(frameAt(data, at, end))
     }
     this.#bytes = data.length - at
     this.#chunks = this.#bytes === 0 ? [] : [data.subarray(at)]
@@ -87,8 +97,13 @@ export class FrameReader {
   }
 }
 
+const lengthAt = (data: Buffer, at: number): number =>
+  data.readInt32LE(at) === ~data.readInt32LE(at + 4) ? data.readUInt32LE(at) : Number.POSITIVE_INFINITY
+
+const checksumAt = (data: Buffer, at: number, end: number): number => crc32(data.subarray(at + CHECKED_FROM, end))
+
 function frameAt(data: Buffer, at: number, end: number): Frame {
-  const earliest = data.readDoubleLE(at + 9)
-  const time = Number.isNaN(earliest) ? undefined : { earliest, latest: data.readDoubleLE(at + 17) }
-  return { id: data.readUInt32LE(at + 4), code: data.readUInt8(at + 8), time, body: data.subarray(at + HEAD, end) }
+  const earliest = data.readDoubleLE(at + 17)
+  const time = Number.isNaN(earliest) ? undefined : { earliest, latest: data.readDoubleLE(at + 25) }
+  return { id: data.readUInt32LE(at + 12), code: data.readUInt8(at + 16), time, body: data.subarray(at + HEAD, end) }
 }

@@ -8,7 +8,7 @@ import type { Interval } from '../../records/time.ts'
  * What the library and a server say to each other. A connection begins as an HTTP request that asks for an upgrade to `PROTOCOL`, so one
  * port and one check of the secret serve everybody. After that, frames go both ways (`frames.ts`), and answers come in any order.
  */
-export const PROTOCOL = 'alonce/1'
+export const PROTOCOL = 'alonce/2'
 export const CONNECT_PATH = '/v1/connect'
 export const HELLO_HEADER = 'alonce-hello'
 export const MIN_LEASE_MS = 100

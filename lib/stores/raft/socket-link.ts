@@ -136,7 +136,7 @@ export class SocketLink implements Link {
     const frames = reader.read(chunk)
     this.heard++
     if (frames?.length === 0) this.downloadedBytes += chunk.length
-    if (!frames) this.reset(new Error('An answer is too large'))
+    if (!frames) this.reset(new Error('An answer is too large, or damaged'))
     for (const { id, code, time, body } of frames ?? []) {
       if (id === 0) this.#greet(readable(() => JSON.parse(textOf(body))))
       const request = this.#pending.get(id)
