@@ -83,7 +83,8 @@ const RETRY: Intervention = {
   obstacle: ({ state }) => {
     if (state === 'stuck') return undefined
     if (state === 'running') return STILL_RUNNING
-    if (state === 'completed') return 'The operation is completed. To run it once more as a new one, use: alonce forget'
+    if (state === 'completed')
+      return 'The operation is completed. "alonce settle --again" replaces a stored error. To run it once more as a new one, use: alonce forget'
     return 'Nothing holds the operation back: the next call runs it.'
   },
   commandOf: (decision) => ({ type: 'once.unhold', ...decision }),
@@ -92,10 +93,15 @@ const RETRY: Intervention = {
 const settlingWith = (result: StoredResult, { retain: retainMs, again }: SettleOptions): Intervention => ({
   question: 'Settle this operation? It does not run again, and every call gets the result that you gave.',
   done: 'settled',
-  obstacle: ({ state, fence, intervention }) => {
+  obstacle: (view) => {
+    const { state, fence, intervention } = view
     if (state === 'stuck' || state === 'expired') return undefined
     if (state === 'running') return STILL_RUNNING
     if (state !== 'completed') return 'There is nothing to settle: no attempt ended without an outcome.'
+    if (view.kind === 'once' && view.result?.form !== 'value')
+      return again
+        ? undefined
+        : 'It is completed, and its callers get an error. To give them your result from now on, add --again.'
     // What an operator has settled, an operator may correct.
     if (intervention?.fence !== fence) return 'There is nothing to settle: the operation is completed.'
     if (again) return undefined

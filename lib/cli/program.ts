@@ -142,7 +142,7 @@ function addInterventions(program: Command, action: ActionOf): void {
   withAuditOptions(withKeyOptions(program.command('settle <operation> [key]')))
     .description('complete a stuck operation by hand: it does not run again')
     .requiredOption('--result <json>', 'what every call gets: JSON, or undefined')
-    .option('--again', 'correct the result of one that is settled')
+    .option('--again', 'correct the result of one that is settled, or replace a stored error')
     .addOption(duration('--retain <duration>', 'how long calls get it', [SECOND, '31d', 400 * DAY]))
     .action(action((session, parsed) => settleOperation(session, keyOf(parsed), parsed.opts())))
 }

@@ -122,7 +122,7 @@ export interface OnceUnhold extends Addressed {
 }
 /**
  * An operator completes the operation of an attempt whose lease has ended: its effect has happened, and this is its result. It also
- * corrects the result of an earlier such command.
+ * corrects the result of an earlier such command, and replaces a stored error or the mark of an unstorable result.
  */
 export interface OnceSettle extends Addressed {
   readonly type: 'once.settle'

@@ -283,14 +283,14 @@ const isDead = (record: OnceRecord, { fence }: OnceUnhold | OnceSettle, { earlie
   record.status === 'in-progress' && record.fence === fence && earliest > (record.expiresAtMs ?? 0)
 
 /**
- * Whether an operator puts right what an operator has settled: an attempt's own result never has the fence of an intervention. A late copy
- * of the former command must not undo the correction.
+ * Whether an operator puts right what an operator has settled, or what has left no value: an attempt's own result never has the fence of
+ * an intervention. A late copy of the former command must not undo the correction.
  */
 const isCorrected = (record: OnceRecord, { fence, owner, unlessCompleted }: OnceSettle, moment: Moment): boolean =>
   !unlessCompleted &&
   record.status === 'completed' &&
   record.fence === fence &&
-  record.intervention?.fence === fence &&
+  (record.intervention?.fence === fence || record.result?.form !== 'value') &&
   !isGhost(record, owner, moment)
 
 /** No provider remembers an idempotency key for longer. */

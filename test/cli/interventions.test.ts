@@ -97,6 +97,21 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     return { cli, refund, seen }
   }
 
+  test('settle --again replaces a stored error, and no step runs again', async () => {
+    const cli = await newCli()
+    let charges = 0
+    const refund = () =>
+      withIdempotency({ store: cli.store, operation: 'refund', key: 'r-1', onError: 'store' }, async ({ checkpoint }) => {
+        await checkpoint('pay', () => ++charges)
+        throw new Error('not booked')
+      })
+    await expect(refund()).rejects.toThrow('not booked')
+    const settle = ['settle', 'refund', 'r-1', '--result', '"booked by hand"', ...WHY]
+    expect(await cli.run(...settle)).toMatchObject({ status: 4, err: expect.stringContaining('--again') })
+    expect(await cli.run(...settle, '--again')).toMatchObject({ status: 0, err: '' })
+    expect([await refund(), charges]).toEqual(['booked by hand', 1])
+  })
+
   test('after calls that have only asked, the record shows which attempt is in doubt', async () => {
     const { cli } = await stuck()
     const onCrash = { reconcile: () => 'hold' as const }

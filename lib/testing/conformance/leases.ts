@@ -183,6 +183,24 @@ export const leaseCases: readonly Case[] = [
     },
   },
   {
+    title: 'O14 an operator can replace an attempt’s stored error, but not its value',
+    run: async (t) => {
+      for (const form of ['error', 'unstorable', 'value'] as const) {
+        const { fence } = await t.started(form)
+        const stored = { key: t.once, owner: form, result: { ...resultOf('own'), form }, retainMs: RETAIN_MS }
+        await t.send({ type: 'once.complete', ...stored })
+        const settle = { type: 'once.settle', ...stored, owner: `settles ${form}`, fence, result: resultOf('by hand') } as const
+        await t.refused(t.once, [[{ ...settle, unlessCompleted: true }, 'unchanged']])
+        await t.send(settle)
+        await t.send({ type: 'once.complete', ...stored }, AGAIN)
+        const replay = await t.send(t.begin(`after ${form}`), {}, t.b)
+        assert(replay.outcome === 'completed')
+        assert.deepEqual(bytesOf(replay.result), bytesOf(resultOf(form === 'value' ? 'own' : 'by hand')))
+        await t.send({ type: 'once.forget', key: t.once, owner: `forgets ${form}`, fence })
+      }
+    },
+  },
+  {
     title: 'V3 after its retention a result is absent: another begins anew with nothing of it, its own begin is a ghost',
     needs: ['time'],
     run: async (t) => {
