@@ -66,6 +66,7 @@ export class ClusterLink implements Link {
 
   tryAnother(withinMs: number): void {
     this.#leader.tryAnother(withinMs)
+    this.#search()
   }
 
   close(): void {

@@ -108,7 +108,7 @@ export interface Link {
   send(kind: RequestKind, body: Uint8Array, done: (answer: Answer | Unanswered) => void): () => boolean
   /** Ends the connection. The next request makes a new one. */
   reset(cause: Error): void
-  /** Changes to a new connection, if one is made within this time. */
+  /** Changes to a new connection, if one has answered within this time. */
   tryAnother?(withinMs: number): void
   /** Also those to other members. */
   close?(): void

@@ -8,6 +8,7 @@ import {
   CONNECT_PATH,
   helloIn,
   type Link,
+  NO_BODY,
   OUTCOMES,
   PROTOCOL,
   REQUEST_KINDS,
@@ -22,12 +23,17 @@ interface Connection {
   readonly upgrade: ClientRequest
   /** From the server's hello on. Nothing is sent before it. */
   open?: { readonly socket: Socket; readonly writer: FrameWriter }
+  /** That hello, unchecked. */
+  said?: unknown
 }
 
 const KEEP_ALIVE_MS = 30_000
 /** As long as the server waits for one. */
 const SLOW_HANDSHAKE_MS = 10_000
 const IDS = 2 ** 30
+const PROBE: Frame = { id: IDS + 1, code: REQUEST_KINDS.indexOf('read'), body: NO_BODY }
+
+const helloOf = (body: Uint8Array): unknown => readable(() => JSON.parse(textOf(body)))
 
 /** One connection, made when it is needed. It does not keep the process alive: whoever waits for an answer has a timer that does. */
 export class SocketLink implements Link {
@@ -102,34 +108,52 @@ export class SocketLink implements Link {
 
   #connect(): Connection {
     const upgrade = get(this.#endpoint, CONNECT_PATH, { headers: { connection: 'upgrade', upgrade: PROTOCOL } })
-    const connection = { upgrade }
+    const connection: Connection = { upgrade }
     upgrade.on('error', (error) => this.#fail(connection, error))
     upgrade.on('response', (response) => this.#fail(connection, refusalOf(this.#endpoint, response)))
     upgrade.on('upgrade', (response, socket, head) => {
-      // The first that is through serves.
-      const other = connection === this.#beside ? this.#connection : this.#beside
-      if (other?.open) this.#fail(other, new Error('Another connection is quicker'))
-      this.#connection = connection
-      this.#beside = undefined
-      other?.upgrade.destroy()
-      if (this.#greet(helloIn(response))) this.#open(connection, socket, head)
-      else socket.destroy()
+      const receive = this.#open(connection, socket)
+      connection.said = helloIn(response)
+      if (connection === this.#beside && this.#connection?.open) connection.open?.writer.write(PROBE)
+      else this.#serveBy(connection)
+      receive(head)
     })
     upgrade.on('socket', (socket) => socket.unref())
     return connection
   }
 
-  #open(connection: Connection, socket: Socket, head: Buffer): void {
+  #open(connection: Connection, socket: Socket): (chunk: Buffer) => void {
     const reader = new FrameReader(MAX_ANSWER_BYTES)
+    const receive = (chunk: Buffer): void => {
+      if (connection === this.#connection) this.#receive(reader, chunk)
+      else if (connection === this.#beside) this.#examine(connection, reader.read(chunk) ?? [])
+    }
     connection.open = { socket, writer: new FrameWriter(socket) }
     socket.setNoDelay().setKeepAlive(true, KEEP_ALIVE_MS).unref()
     socket.on('error', (error) => this.#fail(connection, error))
     socket.on('close', () =>
       this.#fail(connection, Object.assign(new Error('The connection was closed'), { code: 'ECONNRESET' })),
     )
-    socket.on('data', (chunk: Buffer) => this.#receive(reader, chunk))
-    this.#receive(reader, head)
-    for (const request of this.#pending.values()) connection.open.writer.write(request)
+    socket.on('data', receive)
+    return receive
+  }
+
+  /** A slow connection still gets results through. It gives way only to an answer of the same member, or of its leader. */
+  #examine(rival: Connection, frames: readonly Frame[]): void {
+    for (const { id, body } of frames) if (id === 0) rival.said = helloOf(body)
+    const answer = frames.find(({ id }) => id === PROBE.id)
+    const { clusterId, memberId } = Object(rival.said)
+    if (!answer || clusterId !== this.hello?.clusterId) return
+    if (memberId === this.hello?.memberId || OUTCOMES[answer.code] === 'done') this.#serveBy(rival)
+  }
+
+  #serveBy(connection: Connection): void {
+    const other = connection === this.#beside ? this.#connection : this.#beside
+    if (other?.open) this.#fail(other, new Error('Another connection is quicker'))
+    this.#connection = connection
+    this.#beside = undefined
+    other?.upgrade.destroy()
+    if (this.#greet(connection.said)) for (const request of this.#pending.values()) connection.open?.writer.write(request)
   }
 
   #receive(reader: FrameReader, chunk: Buffer): void {
@@ -138,7 +162,7 @@ export class SocketLink implements Link {
     if (frames?.length === 0) this.downloadedBytes += chunk.length
     if (!frames) this.reset(new Error('An answer is too large, or damaged'))
     for (const { id, code, time, body } of frames ?? []) {
-      if (id === 0) this.#greet(readable(() => JSON.parse(textOf(body))))
+      if (id === 0) this.#greet(helloOf(body))
       const request = this.#pending.get(id)
       this.#pending.delete(id)
       request?.done({ outcome: OUTCOMES[code] ?? 'unknown', time, body })
@@ -161,7 +185,7 @@ export class SocketLink implements Link {
   }
 
   #disconnect(cause: Error): void {
-    const wasSent = this.#connection?.open !== undefined
+    const wasSent = this.hello !== undefined
     this.#connection = undefined
     this.hello = undefined
     const requests = [...this.#pending.values()]

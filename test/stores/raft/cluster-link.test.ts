@@ -47,13 +47,24 @@ test('a client finds the leader, though a member that was replaced says only tha
 })
 
 test.each([
-  ['stays if no other can be made', 0, 'done'],
-  ['gives way to one that is made in time', 2, 'not-leader'],
-])('a slow connection %s', async (_what, reached, outcome) => {
+  ['no other can be made', { routes: [0] }],
+  ['the other leads to a follower', { routes: [2] }],
+  ['the other leads to another cluster', { id: 'two' }],
+  ['the other greets, and answers nothing', { routes: [2], mute: 2 }],
+])('a slow connection stays if %s', async (_what, other) => {
   const { cluster, askFor, link } = await behind([1])
-  Object.assign(cluster, { leader: 1, routes: [reached] })
+  Object.assign(cluster, { leader: 1, ...other })
+  link.tryAnother(500)
+  await expect.poll(() => cluster.closed).toBe(1)
+  expect([await askFor(100), cluster.closed]).toEqual(['done', 1])
+})
+
+test('a slow connection gives way to one that has answered in time', async () => {
+  const { cluster, askFor, link } = await behind([1])
+  Object.assign(cluster, { leader: 2, routes: [2] })
   link.tryAnother(60_000)
-  expect(await askFor(2000)).toBe(outcome)
+  await expect.poll(() => cluster.closed).toBe(1)
+  expect([await askFor(100), cluster.connections]).toEqual(['done', 2])
 })
 
 test('an election of a few seconds costs no connection, and a longer one few', async () => {
