@@ -14,7 +14,7 @@ import { downstreamKeyOf } from './key.ts'
 import { checkedName, type Operation, type OwnedOperation } from './operation.ts'
 import { type ErrorPolicy, MAX_LEASE_MS, type Plan } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
-import { completeInTransaction, completeWithin, isRolledBack, snapshotOf, type TransactionOutcome } from './transact.ts'
+import { awaitSteps, completeInTransaction, completeWithin, snapshotOf, type TransactionOutcome } from './transact.ts'
 
 /** What becomes of a value: as of an error, unless it is known that it can't be stored. */
 export type ResultPolicy = ErrorPolicy | 'unstorable'
@@ -239,9 +239,8 @@ export class Attempt {
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */
   async afterTransaction(hasFailed = false): Promise<TransactionOutcome | undefined> {
     if (this.#transaction !== undefined) await this.#transaction.catch(() => undefined)
-    // After a rollback, a step that is aborted now would be taken again.
-    if (hasFailed && this.#checkpoints?.isAtWork && (await isRolledBack(this.claim, this.#transacted)))
-      await this.#checkpoints.settle()
+    const within = hasFailed && this.#transacted?.outcome === 'completed' && this.#transacted.within
+    if (within && this.#checkpoints?.isAtWork) await awaitSteps(this.claim, within, this.#checkpoints.settle())
     if (this.#transacted) this.claim.lease.finish('finished')
     return this.#transacted
   }

@@ -1,5 +1,6 @@
 import { isPlain, readable } from '../check.ts'
 import { type AlonceError, configInvalid, isAlonceError } from '../errors.ts'
+import { atMost } from '../runtime.ts'
 import type { TokenCompletion, TransactItem, Within } from '../stores/transaction.ts'
 import type { Claim } from './claim.ts'
 import { storedValue } from './result-encoding.ts'
@@ -90,10 +91,21 @@ const unable = ({ call }: Claim): AlonceError =>
     `is "${call.plan.store.name}", which has no transactions like this. transact() needs dynamodbStore(), complete() postgresStore().`,
   )
 
-/** Whether the caller's own transaction is known to have taken its completion back. Asks once, and never throws. */
-export async function isRolledBack(claim: Claim, transacted: TransactionOutcome | undefined): Promise<boolean> {
-  if (transacted?.outcome !== 'completed') return false
-  const timeoutMs = claim.call.limit.requestMs(claim.startTiming().startedAt)
-  const ending = await claim.lease.fromOrigin(() => transacted.within?.ending({ timeoutMs }).catch(() => undefined))
-  return typeof ending === 'object'
+const LOOK_MS = 250
+/** The database may hear a moment later that a connection has broken. */
+const OPEN_LOOKS = 8
+
+/**
+ * After a rollback, a step that is aborted would be taken again. So this waits until they are `settled`, unless the caller's own
+ * transaction is committed, or stays open: it may be one around the call, whose lock lets no step be stored. Never throws.
+ */
+export async function awaitSteps(claim: Claim, within: Within, settled: Promise<unknown>): Promise<void> {
+  const done = settled.then(() => 'settled')
+  for (let open = 0; open < OPEN_LOOKS; ) {
+    const ending = await Promise.race([done, claim.lease.fromOrigin(() => within.ending().catch(() => undefined))])
+    if (ending === 'settled' || ending === 'committed') return
+    if (ending === 'unknown') open++
+    else if (ending) return void (await done)
+    await atMost(claim.call.plan.store.runtime.timer, LOOK_MS, done)
+  }
 }

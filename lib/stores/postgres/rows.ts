@@ -1,7 +1,6 @@
 import { hash } from 'node:crypto'
 import { refuseUnknown } from '../../check.ts'
 import { configInvalid, isAlonceError } from '../../errors.ts'
-import type { Interval } from '../../records/time.ts'
 import { systemDefer, systemRuntime } from '../../runtime.ts'
 import {
   type ListedRows,
@@ -240,9 +239,11 @@ class PostgresTransaction implements RowsWithin {
     await this.#ask(this.#sql.spoil, [reason])
   }
 
-  async ending(): Promise<{ readonly undone: 'all' | 'record' | undefined; readonly now: Interval }> {
+  async ending(): ReturnType<RowsWithin['ending']> {
     const [ending] = await this.#askOutside(this.#sql.ending, [this.#writer, this.#id])
-    const undone = ending?.['whole'] === 'aborted' ? 'all' : 'record'
-    return { undone: ending?.['writer'] === 'aborted' ? undone : undefined, now: seen(ending).now }
+    const { writer, whole } = ending ?? {}
+    const { now } = seen(ending)
+    if (writer === 'aborted') return { state: whole === 'aborted' ? 'aborted' : 'unrecorded', now }
+    return { state: writer === 'in progress' ? 'open' : 'ended', now }
   }
 }

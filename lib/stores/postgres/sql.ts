@@ -121,9 +121,13 @@ export function statements(name: string): Statements {
         SELECT FROM ${table} WHERE key = $2 AND version = $3::bigint AND encode(sha256(convert_to(body, 'UTF8')), 'hex') = $4
       ))::text AS there`,
     // The writer first: if it was the transaction that was rolled back, then both were.
-    ending: `SELECT ${NOW_MS}::text AS seen, pg_xact_status($1::text::xid8) AS writer, pg_xact_status($2::text::xid8) AS whole, ${tag(3)}`,
+    ending: `SELECT ${NOW_MS}::text AS seen, ${statusOf('$1')} AS writer, ${statusOf('$2')} AS whole, ${tag(3)}`,
   }
 }
+
+/** A number that is still to be given out was lost in a crash or a failover. */
+const statusOf = (id: string): string =>
+  `CASE WHEN ${id}::text::xid8 < pg_current_xact_id() THEN pg_xact_status(${id}::text::xid8) ELSE 'lost' END`
 
 /** A longer body travels alone, in both directions: the others of a batch would wait for it. */
 export const MAX_BATCHED_BODY = 16_384

@@ -95,8 +95,11 @@ export interface RowsWithin {
   write(key: string, next: Row): Promise<void>
   /** Lets a statement fail, with these words, so that the transaction can't be committed: not even from outside of a savepoint. */
   spoil(reason: string): Promise<void>
-  /** Asked outside of the transaction: what was rolled back of it: `record`: only the savepoint in which `write` was called. */
-  ending(): Promise<{ readonly undone: 'all' | 'record' | undefined; readonly now: Interval }>
+  /**
+   * Asked outside of the transaction. `unrecorded`: only the savepoint in which `write` was called is rolled back. `ended`: it is
+   * committed, or a crash has lost it.
+   */
+  ending(): Promise<{ readonly state: 'open' | 'ended' | 'aborted' | 'unrecorded'; readonly now: Interval }>
 }
 
 export interface ListRows {

@@ -54,18 +54,21 @@ export class RecordsWithin implements Within {
 
   async ending({ timeoutMs }: SendOptions = {}): ReturnType<Within['ending']> {
     const call = this.#call({ timeoutMs })
-    if (await this.#isCommitted(call)) return 'committed'
-    const { undone } = await call.ask(() => this.#rows.ending())
-    if (undone !== 'all') return undone ? 'unrecorded' : 'unknown'
+    if ((await this.#shown(call)) === 'committed') return 'committed'
+    const { state } = await call.ask(() => this.#rows.ending())
+    const ending = state === 'ended' ? await this.#shown(call) : state
+    if (ending !== 'aborted') return ending === 'open' ? 'unknown' : ending
     return new AlonceError('TRANSACTION_REFUSED', 'The transaction that completed the operation was rolled back. Try again.')
   }
 
-  /** By the record itself: after a crash or a failover, another transaction may have the number of ours. */
-  async #isCommitted(call: RowsCall): Promise<boolean> {
-    if (!this.#written) return false
-    const { key, token } = this.#written
+  /** What the record says of a transaction that has ended: after a crash or a failover, another transaction may have the number of ours. */
+  async #shown(call: RowsCall): Promise<'committed' | 'aborted' | 'unknown'> {
+    if (!this.#written) return 'unknown'
+    const { key, token, owner } = this.#written
     const record = recordOf((await call.load(key)).row, key)
-    return record?.kind === 'once' && record.token === token
+    if (record?.kind !== 'once') return 'unknown'
+    if (record.token === token) return 'committed'
+    return record.status === 'in-progress' && record.owner === owner ? 'aborted' : 'unknown'
   }
 
   async #lost(key: RecordKey): Promise<Lost> {

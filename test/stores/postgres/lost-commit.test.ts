@@ -1,0 +1,72 @@
+import pg from 'pg'
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { withIdempotency } from '../../../lib/index.ts'
+import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
+import { type Server, startPostgres } from '../../../scripts/servers.ts'
+import { PATIENT } from '../../support/patience.ts'
+import { serverMissing } from '../../support/servers.ts'
+
+describe.skipIf(serverMissing('postgres'))('a transaction that is lost between complete and COMMIT', () => {
+  let server: Server
+  let pool: pg.Pool
+  beforeAll(async () => {
+    server = await startPostgres()
+    pool = new pg.Pool({ connectionString: server.url }).on('error', String).on('connect', (client) => client.on('error', String))
+    await pool.query(postgresTable())
+  })
+  afterAll(() => pool.end().then(() => server.stop()))
+
+  test.each([
+    ['away', 'thrown'],
+    ['unaware', 'thrown'],
+    ['away', 'returned'],
+  ])('I34 the database is %s at first: a %s failure waits for a step under way', async (state, failure) => {
+    const within = await pool.connect()
+    const asked = Promise.withResolvers<void>()
+    let questions = 0
+    const query = async (text: string, values: unknown[]) => {
+      const answer = await pool.query(text, values)
+      if (!text.includes(' AS writer')) return answer
+      asked.resolve()
+      if (state === 'away' && ++questions === 1) throw new Error('Connection terminated')
+      return answer
+    }
+    const store = postgresStore({ client: { query }, ...PATIENT })
+    let fees = 0
+    const pay = () =>
+      withIdempotency(
+        { store, operation: 'pay', key: [state, failure], storeWhen: (result) => result === 'paid' },
+        async ({ checkpoint, complete, attempt, signal }) => {
+          const fee = checkpoint('fee', async () => {
+            if (++fees > 1) return
+            await asked.promise
+            await within.query('ROLLBACK').finally(() => within.release())
+            signal.throwIfAborted()
+          })
+          if (attempt > 1) return fee.then(() => 'paid')
+          fee.catch(String)
+          await within.query('BEGIN')
+          await complete('paid', { within })
+          if (failure === 'thrown') throw new Error('at COMMIT')
+          return 'at COMMIT'
+        },
+      )
+    await expect(pay()).rejects.toThrow(failure === 'thrown' ? 'at COMMIT' : 'rolled back')
+    expect([await pay(), fees]).toEqual(['paid', 1])
+  })
+
+  test.each([0, 5])('V6 is refused after a crash, and %i transactions that may have taken its number', async (key) => {
+    const store = postgresStore({ client: pool, ...PATIENT })
+    const paid = withIdempotency({ store, operation: 'pay', key }, async ({ complete }) => {
+      const within = await pool.connect()
+      await within.query('BEGIN')
+      await complete('paid', { within })
+      await server.kill()
+      within.release(true)
+      await server.start()
+      for (let others = 0; others < key; others++) await pool.query('SELECT pg_current_xact_id()')
+      return 'paid'
+    })
+    await expect(paid).rejects.toMatchObject({ code: 'TRANSACTION_REFUSED' })
+  })
+})
