@@ -6,7 +6,8 @@ interface Connection {
   close(): Promise<void>
 }
 
-const SICK = /\b(BUSY|MISCONF|OOM|NOREPLICAS|LOADING)\b/
+/** Every refusal begins with a word in capitals. Not those of a login, nor those after which the client connects anew by itself. */
+const SICK = /^(?!NOAUTH|WRONGPASS|NOPERM|READONLY|MASTERDOWN|MOVED)[A-Z]+ /
 
 /**
  * A sick primary may have a successor that it has not heard of, and only a new connection leads there. But it may also recover, and refuse
@@ -49,7 +50,7 @@ export function followingPrimary(connect: () => Connection, pauseMs: number): Co
   }
 
   const refused = (error: unknown): never => {
-    if (!isClosed && SICK.test(String(error)) && systemClock.monotonic() >= tryAtMs) tryAnother().catch(() => undefined)
+    if (!isClosed && SICK.test(Object(error).message) && systemClock.monotonic() >= tryAtMs) tryAnother().catch(() => undefined)
     throw error
   }
   return {

@@ -124,12 +124,14 @@ const failing = new WeakSet<object>()
  *
  * @returns whether it is ended
  */
-export function noteHealth(request: HttpRequest | undefined, isWell: boolean): boolean {
+export function noteHealth(request: HttpRequest | undefined, isWell: boolean, call: Call): boolean {
   if (!request?.socket) return false
-  const isSick = !isWell && failing.has(request.socket)
+  // One that the host closes has no second failure.
+  const witness = request.shouldKeepAlive ? request.socket : call
+  const isSick = !isWell && failing.has(witness)
   if (isSick) request.shouldKeepAlive = false
-  if (isWell) failing.delete(request.socket)
-  else failing.add(request.socket)
+  if (isWell) failing.delete(witness)
+  else failing.add(witness)
   return isSick
 }
 

@@ -29,8 +29,8 @@ export class RequestLog {
   isRepeated = false
   /** The last request went out, and no response came. */
   isBroken = false
-  /** Its connection was ended for its errors. */
-  isSick = false
+  #hasFailedTwice = false
+  #body: RawResponse['body']
   /** The last response was not DynamoDB's, whose every one has a request id: a proxy answered, and its clock may be wrong. */
   isForeign = false
   /** The key was refused, which the transport tells only when it has a new one. */
@@ -43,6 +43,11 @@ export class RequestLog {
   constructor(call: Call, clock: TableClock) {
     this.call = call
     this.#clock = clock
+  }
+
+  /** Its connection was ended for its errors, or the response has broken off. */
+  get isSick(): boolean {
+    return this.#hasFailedTwice || this.#body?.complete === false
   }
 
   /** The same, or nobody has seen the requests. */
@@ -73,7 +78,8 @@ export class RequestLog {
     const { statusCode = 0, headers = {}, body } = (result.response ?? {}) as RawResponse
     this.isForeign = header(headers, 'x-amzn-requestid') === undefined
     const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
-    this.isSick = noteHealth(body?.req, isAnswered)
+    this.#body = body
+    this.#hasFailedTwice = noteHealth(body?.req, isAnswered, call)
     this.#isRefused = isAnswered && statusCode >= 300
     if (isAnswered) this.#clock.observe({ stampMs: Date.parse(header(headers, 'date') ?? ''), sent, received })
     return result
@@ -86,7 +92,7 @@ interface HandlerResult {
 
 interface RawResponse {
   readonly statusCode?: number
-  readonly body?: { readonly req?: HttpRequest }
+  readonly body?: { readonly req?: HttpRequest; readonly complete?: boolean }
   readonly headers?: { readonly [name: string]: string }
 }
 

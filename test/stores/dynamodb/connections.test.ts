@@ -293,20 +293,21 @@ describe.each(clients)('%s, on real sockets', (_name, clientOptions) => {
   })
 
   test.each([
-    [100, 11],
-    [2, 10],
-  ])('I48 leaves all but one that were idle beside it too: after up to %i errors, %i were used', async (errors, used) => {
+    [100, 'errors', 11],
+    [2, 'errors', 10],
+    [100, 'errors that close', 11],
+    [100, 'answers that break off', 11],
+  ])('I48 leaves all but one that were idle beside it too: after up to %i %s, %i were used', async (errors, kind, used) => {
     const sockets: Socket[] = []
     const all = Promise.withResolvers<void>()
     let sick: readonly Socket[] = []
     const server = createServer(async (request, response) => {
       if (sockets.push(request.resume().socket) === 11) all.resolve()
       if (sockets.length > 1) await all.promise
-      response
-        .writeHead(sick.includes(request.socket) && sockets.length - sick.length <= errors ? 500 : 200, {
-          'x-amzn-requestid': 'id',
-        })
-        .end('{}')
+      response.setHeader('x-amzn-requestid', 'id')
+      if (!sick.includes(request.socket) || sockets.length - sick.length > errors) response.end('{}')
+      else if (kind === 'answers that break off') response.write('{', () => request.socket.end())
+      else response.writeHead(500, kind === 'errors' ? {} : { connection: 'close' }).end('{}')
     })
     await once(server.listen(0, '127.0.0.1'), 'listening')
     onTestFinished(() => server.close().closeAllConnections())
