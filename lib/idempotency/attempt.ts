@@ -1,7 +1,7 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { answered, askHook } from '../events.ts'
 import { earlyEndOf } from '../lease/around.ts'
-import type { LeaseSignal, Signalling } from '../lease/ended.ts'
+import type { Signalling } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import { differs } from '../records/operation-rules.ts'
 import type { OnceRecord, StoredResult } from '../records/record.ts'
@@ -10,9 +10,9 @@ import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
 import type { Claim, Details } from './claim.ts'
 import { type Completed, Completion } from './completion.ts'
-import { downstreamKeyOf } from './key.ts'
-import { checkedName, type Operation, type OwnedOperation } from './operation.ts'
-import { type ErrorPolicy, MAX_LEASE_MS, type Plan } from './options.ts'
+import { handleOf } from './handle.ts'
+import { askWithin, type Operation } from './operation.ts'
+import type { ErrorPolicy } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { awaitSteps, completeInTransaction, completeWithin, snapshotOf, type TransactionOutcome } from './transact.ts'
 
@@ -39,6 +39,8 @@ export class Attempt {
   isInDoubt = false
   /** Its result has not been seen to reach the store: another attempt may run. */
   isUnstored = false
+  /** The caller's transaction has not been seen to commit: its writes may never happen. */
+  isUncommitted = false
   #checkpoints: Checkpoints | undefined
   #ended = false
   #isStopped = false
@@ -52,11 +54,11 @@ export class Attempt {
   constructor(claim: Claim, onEnd?: () => void) {
     this.#onEnd = onEnd
     this.claim = claim
-    this.handle = new Handle(this)
+    this.handle = handleOf(this)
   }
 
   get checkpoints(): Checkpoints {
-    this.#checkpoints ??= new Checkpoints(this.claim)
+    this.#checkpoints ??= new Checkpoints(this.claim, (error) => this.#judge(error))
     return this.#checkpoints
   }
 
@@ -157,6 +159,7 @@ export class Attempt {
         new Completion(this.claim, timing).report('completed')
         return transacted.value
       }
+      this.isUncommitted = ending === 'unknown'
       // The function's word counts: it may have caught the failure of its transaction, and says so.
       if (ending === 'unknown') return isFailure ? this.#sendingSteps(value) : value
     }
@@ -180,7 +183,7 @@ export class Attempt {
   }
 
   async #refuse(error: unknown): Promise<never> {
-    if (this.claim.policyFor(error) === 'hold') this.isInDoubt = true
+    if (this.#judge(error) === 'hold') this.isInDoubt = true
     await this.#abandon()
     throw error
   }
@@ -204,7 +207,7 @@ export class Attempt {
   }
 
   async #fail(error: unknown): Promise<void> {
-    const policy = this.claim.policyFor(error)
+    const policy = this.#judge(error)
     if (policy === 'hold') this.isInDoubt = true
     const transacted = await this.afterTransaction(true)
     // What the caller's own transaction has completed stays as it is, whatever is sent.
@@ -248,7 +251,13 @@ export class Attempt {
   /** The function has run when this is asked: a judge that throws must not make it run again. */
   #policyFor(value: unknown): ResultPolicy {
     const { storeWhen, onFailure } = this.claim.call.plan
-    return !storeWhen || askHook('storeWhen', () => answered(storeWhen(value)), onFailure === 'retry') ? 'store' : onFailure
+    if (!storeWhen) return 'store'
+    const ask = () => askHook('storeWhen', () => answered(storeWhen(value)), onFailure === 'retry')
+    return askWithin(this.handle, ask) ? 'store' : onFailure
+  }
+
+  #judge(error: unknown): ErrorPolicy {
+    return askWithin(this.handle, () => this.claim.policyFor(error))
   }
 
   async #encoded(value: unknown): Promise<StoredResult | UnstorableCode> {
@@ -330,68 +339,4 @@ export class Attempt {
       'This attempt finished after its lease had ended, and another may have run. Call again under the same key for the outcome that counts.'
     throw new AlonceError('OUTCOME_UNCERTAIN', message, { key })
   }
-}
-
-const LEASE = Symbol('lease')
-const IS_AT_WORK = Symbol('isAtWork')
-/** One getter for all handles, and a member of each, so that a handle can be spread or copied. */
-const SIGNAL = {
-  enumerable: true,
-  get(this: { readonly [LEASE]: Claim['lease'] }): LeaseSignal {
-    return this[LEASE].signal
-  },
-}
-
-/**
- * Its functions can be taken out of it. A class, because of the getter: for each object literal that has one V8 makes a new hidden class,
- * which keeps the whole call in memory until the next full collection.
- */
-class Handle implements OwnedOperation {
-  readonly key: OwnedOperation['key']
-  readonly owner: string
-  readonly fence: OwnedOperation['fence']
-  readonly attempt: number
-  readonly isProtected = true
-  declare readonly signal: LeaseSignal
-  readonly downstreamKey: OwnedOperation['downstreamKey']
-  readonly extend: OwnedOperation['extend']
-  readonly checkpoint: OwnedOperation['checkpoint']
-  readonly transact: OwnedOperation['transact']
-  readonly complete: OwnedOperation['complete']
-  readonly [LEASE]: Claim['lease']
-  readonly [IS_AT_WORK]: () => boolean
-
-  constructor(attempt: Attempt) {
-    const { call, started, lease, owner } = attempt.claim
-    const { key, plan } = call
-    this.key = key
-    this.owner = owner
-    this.fence = started.fence
-    this.attempt = started.attempt
-    this.downstreamKey = (name) => downstreamKeyOf({ record: key, epoch: started.epoch, name: checkedName(name) })
-    this.extend = (ms) =>
-      lease.renew(checkedMs(ms, plan)).then(() => {
-        if (lease.hasEndedEarly) throw lease.endedError()
-      })
-    this.checkpoint = (name, fn) => attempt.checkpoints.take(name, fn)
-    this.transact = (items, result) => attempt.transact(items, result)
-    this.complete = (result, { within }) => attempt.completeWithin(within, result)
-    this[LEASE] = lease
-    this[IS_AT_WORK] = () => attempt.isAtWork
-    Object.defineProperty(this, 'signal', SIGNAL)
-  }
-
-  get hasEndedEarly(): boolean {
-    return this[LEASE].hasEndedEarly
-  }
-
-  get isAtWork(): boolean {
-    return this[IS_AT_WORK]()
-  }
-}
-
-function checkedMs(ms: number, plan: Plan): number {
-  // No less than the lease: the next renewal counts on that.
-  if (ms >= 0 && ms <= MAX_LEASE_MS) return Math.max(Math.ceil(ms), plan.leaseMs)
-  throw new AlonceError('CONFIG_INVALID', `extend(ms) takes 0 to ${MAX_LEASE_MS} milliseconds.`, { option: 'ms' })
 }

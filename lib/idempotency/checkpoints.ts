@@ -28,6 +28,7 @@ export class Checkpoints {
   /** Under a hold: the steps whose errors are final, so that no other attempt may take them. */
   readonly failedForGood: Set<string> = new Set()
   readonly #claim: Claim
+  readonly #judge: Claim['policyFor']
   /** The steps that have failed, and of which nobody knows what they have done. */
   readonly #unknown = new Set<string>()
   /** What is stored, by earlier attempts or by this one. */
@@ -49,7 +50,8 @@ export class Checkpoints {
   /** `closing`: only within a step may another begin. */
   #state: 'open' | 'closing' | 'closed' = 'open'
 
-  constructor(claim: Claim) {
+  constructor(claim: Claim, judge: Claim['policyFor']) {
+    this.#judge = judge
     this.#claim = claim
     this.#stored = new Map(Object.entries(claim.started.checkpoints))
   }
@@ -157,7 +159,7 @@ export class Checkpoints {
   async #run<T>(name: string, fn: () => T, onRun: () => unknown): Promise<Awaited<T>> {
     const value = await resultOf(fn).catch(async (error) => {
       if (this.#claim.call.plan.hold) {
-        const policy = this.#claim.policyFor(error)
+        const policy = this.#judge(error)
         if (policy === 'hold') this.#unknown.add(name)
         if (policy === 'store') this.failedForGood.add(name)
       } else if (hasRun(error)) await this.#saveInstead(name, NO_OUTCOME)

@@ -119,6 +119,16 @@ export function currentOperation(): Operation {
   )
 }
 
+/** For a hook that judges the function, and must not take an operation around the call for its own. */
+export function askWithin<T>(operation: Operation, ask: () => T): T {
+  const run: Running = { operation, busy: 1, outer: running().getStore() }
+  try {
+    return running().run(run, ask)
+  } finally {
+    run.busy--
+  }
+}
+
 export function runWithin<R>(operation: Operation, body: () => R): Promise<Awaited<R>> {
   const run: Running = { operation, busy: 0, outer: trimmed(running().getStore()) }
   return keepOpen(run, () => running().run(run, () => resultOf(body)))

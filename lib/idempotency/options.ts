@@ -1,4 +1,15 @@
-import { abortSignal, callable, computed, oneOf, refuseUnknown, rounded, shortText, synchronous, wholeNumber } from '../check.ts'
+import {
+  abortSignal,
+  callable,
+  computed,
+  isPlain,
+  oneOf,
+  refuseUnknown,
+  rounded,
+  shortText,
+  synchronous,
+  wholeNumber,
+} from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { askHook, isPromise, type OnEvent } from '../events.ts'
 import { type LeaseSignal, saysNotNow } from '../lease/ended.ts'
@@ -297,8 +308,11 @@ const judgeOf = (policy: ErrorPolicy | undefined) => (error: unknown) =>
   policy === 'store' && saysNotNow(error) ? undefined : policy
 
 function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan, 'hold' | 'reconcile'> {
-  if (typeof given === 'object' && typeof given?.reconcile === 'function')
-    return { hold: true, reconcile: async (crashed) => awaited(await given.reconcile(crashed)) }
+  if (typeof given === 'object' && typeof given?.reconcile === 'function') {
+    // `{ reconcile: this.reconcile }` is not the method's object: it would read `undefined` there, and decide by that.
+    const self = isPlain(given) && Reflect.ownKeys(given).length === 1 ? undefined : given
+    return { hold: true, reconcile: async (crashed) => awaited(await given.reconcile.call(self, crashed)) }
+  }
   if (given === 'retry' || given === 'hold') return { hold: given === 'hold', reconcile: undefined }
   throw configInvalid('onCrash', 'must be "retry", "hold" or { reconcile }, a function.')
 }

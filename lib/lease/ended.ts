@@ -73,6 +73,8 @@ const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 /** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
 export function saysNotNow(error: unknown): boolean {
   if (error instanceof AggregateError && error.errors.length > 0) return error.errors.every(saysNotNow)
+  if (error instanceof Error && 'suppressed' in error && 'error' in error)
+    return [error.error, error.suppressed].every(saysNotNow)
   return isAlonceError(error) ? !hasRun(error) : error instanceof Error && ABORTS.includes(error.name)
 }
 

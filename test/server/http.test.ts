@@ -118,6 +118,7 @@ test('a wrong request is told what is wrong, and makes no record', async () => {
     [`locks/${'a'.repeat(1025)}/acquire`, { owner }, 400, '1024 bytes'],
     ['operations/o/k/begin?tenant=a', { owner }, 400, 'unknown parameter'],
     ['operations/o/k/begin', { owner: 'undefined' }, 400, 'missing value'],
+    ['operations/o/00000000-0000-0000-0000-000000000000/begin', {}, 400, 'missing value'],
     ['operations/o/k/begin', { owner: '00000000-0000-0000-0000-000000000000' }, 400, 'missing value'],
     ['operations/o/None/begin', { owner }, 400, 'missing value'],
     ['operations/o/k/begin?scope=%3Cnil%3E', { owner }, 400, 'missing value'],

@@ -134,6 +134,9 @@ function knownKey({ operation, key, scope }: Plan): string | undefined {
 
 class OutOfTime extends Error {}
 
+const UNCOMMITTED =
+  'The transaction is still open, or the database is away. Commit before the handler returns. A redelivery runs only if it was rolled back.'
+
 /** `unstored`: it runs again if it is delivered again. Those behind it must not have run by then, or the older change would win. */
 type Ran = 'unstored' | undefined
 
@@ -166,6 +169,7 @@ async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStar
         throw error
       }
       await attempt.complete(undefined)
+      if (attempt.isUncommitted) throw new AlonceError('OUTCOME_UNCERTAIN', UNCOMMITTED, { key: attempt.handle.key })
       return attempt.isUnstored ? 'unstored' : undefined
     }
   }

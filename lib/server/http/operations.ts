@@ -1,4 +1,4 @@
-import { downstreamKeyOf, fingerprintOf, isAccident, onceKey } from '../../idempotency/key.ts'
+import { downstreamKeyOf, fingerprintOf, isAccident, isNoId, onceKey } from '../../idempotency/key.ts'
 import { type Codec, jsonCodec, recall, storedValue } from '../../idempotency/result-encoding.ts'
 import type { AlonceRecord, OnceRecord, RecordKey, StoredResult } from '../../records/record.ts'
 import { DAY_MS } from '../../records/time.ts'
@@ -90,7 +90,7 @@ function keyOf(segments: readonly string[], query: URLSearchParams): RecordKey {
   if (operation.length > MAX_OPERATION_CHARS)
     throw new Problem('invalid', `An operation's name may have at most ${MAX_OPERATION_CHARS} characters.`)
   if (scope === '') throw new Problem('invalid', 'The scope is empty: it names the tenant or caller.')
-  if (isAccident(key ?? '') || isAccident(scope ?? ''))
+  if (isNoId(key ?? '') || isAccident(scope ?? ''))
     throw new Problem('invalid', 'The key or the scope is what a client sends for a missing value.')
   return onceKey(operation, { key, ...(scope !== null && { scope }) })
 }

@@ -1,6 +1,7 @@
+import { idempotentBatch } from 'alonce/batch'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { withIdempotency } from '../../../lib/index.ts'
+import { currentOperation, withIdempotency } from '../../../lib/index.ts'
 import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { type Server, startPostgres } from '../../../scripts/servers.ts'
 import { PATIENT } from '../../support/patience.ts'
@@ -53,6 +54,19 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
       )
     await expect(pay()).rejects.toThrow(failure === 'thrown' ? 'at COMMIT' : 'rolled back')
     expect([await pay(), fees]).toEqual(['paid', 1])
+  })
+
+  test('V6 a batch does not report its message as done', async () => {
+    const within = await pool.connect()
+    const withoutCommit = async () => {
+      await within.query('BEGIN')
+      await currentOperation().complete('paid', { within })
+    }
+    const store = postgresStore({ client: pool, ...PATIENT })
+    const handler = idempotentBatch(withoutCommit, { store, operation: 'pay', key: ({ body }) => body, onRecordFailure: String })
+    const Records = [{ messageId: 'm', body: 'open', eventSource: 'aws:sqs', attributes: {} }]
+    const answer = await handler({ Records } as never, {} as never).finally(() => within.release(true))
+    expect(answer).toEqual({ batchItemFailures: [{ itemIdentifier: 'm' }] })
   })
 
   test.each([0, 5])('V6 is refused after a crash, and %i transactions that may have taken its number', async (key) => {

@@ -1,0 +1,54 @@
+import { currentOperation, withIdempotency } from 'alonce'
+import { fetchIdempotency } from 'alonce/http'
+import { memoryStore } from 'alonce/memory'
+import { expect, test, vi } from 'vitest'
+import { World } from '../../support/world.ts'
+
+const once = (operation: string) => ({ store: memoryStore(), operation, onEvent: () => undefined })
+const declined = () => Promise.reject(new Error('declined'))
+const post = () => new Request('http://shop/', { method: 'POST', headers: { 'idempotency-key': 'k' } })
+
+test.each<[string, (judge: () => never) => () => Promise<unknown>]>([
+  ['onError', (onError) => () => withIdempotency({ ...once('inner'), key: 1, onError }, declined)],
+  ['storeWhen', (storeWhen) => () => withIdempotency({ ...once('inner'), key: 1, storeWhen }, () => 1)],
+  [
+    'storeWhen of HTTP',
+    (storeWhen) => {
+      const handler = fetchIdempotency(async () => new Response(), { ...once('inner'), storeWhen })
+      return () => handler(post())
+    },
+  ],
+])('in %s, currentOperation() is the one that is judged, not the one around it', async (_hook, wrap) => {
+  const keys: string[] = []
+  const inner = wrap(() => keys.push(currentOperation().key) as never)
+  await withIdempotency({ ...once('outer'), key: 1 }, () => inner().then(String, String))
+  expect(keys).toEqual([expect.stringContaining('once/inner/')])
+})
+
+test('a reconcile that has lost its object lifts no hold', async () => {
+  class Payments {
+    readonly settleMs = 3_600_000
+    reconcile({ ageMs }: { readonly ageMs: number }): 'hold' | 'retry' {
+      return ageMs < this.settleMs ? 'hold' : 'retry'
+    }
+  }
+  const world = new World()
+  const charge = vi.fn(declined)
+  const options = { ...once('pay'), key: 1, store: memoryStore({ runtime: world.client() }) }
+  for (const onCrash of ['hold', { reconcile: new Payments().reconcile }, new Payments()] as const) {
+    await withIdempotency({ ...options, onCrash }, charge).catch(String)
+    await world.advance(120_000)
+  }
+  expect(charge).toHaveBeenCalledOnce()
+})
+
+test('two refusals in a SuppressedError are no outcome', async () => {
+  const options = { ...once('pay'), key: 1, onError: 'store' } as const
+  const abort = () => AbortSignal.abort().throwIfAborted()
+  const refused = withIdempotency(options, () => {
+    using _ = { [Symbol.dispose]: abort }
+    abort()
+  })
+  await expect(refused).rejects.toMatchObject({ name: 'SuppressedError' })
+  expect(await withIdempotency(options, () => 'paid')).toBe('paid')
+})
