@@ -3,16 +3,12 @@ import type { Call } from '../call.ts'
 import { longest, readClock } from '../server-clock.ts'
 import { MAX_AGE_MS, type TableClock } from './clock.ts'
 import { type Connections, connectionsOf, type HttpHandler, type HttpRequest, noteHealth } from './connections.ts'
+import { KeyRefusals } from './key-refusals.ts'
 import type { CommandSender, Settings } from './options.ts'
 
 /** New credentials that take longer are taken for lost. */
 const CREDENTIALS_MS = 5000
 const MAX_CREDENTIALS_MS = 80_000
-/** AWS takes seconds to learn of a new key, and a source such as Vault makes another each time it is asked. */
-const NEW_KEY_MS = 15_000
-const SAME_KEY_MS = 1000
-/** A good key may lack the right for some request. One that has been denied for so long, and has not written, is no good. */
-const DENIED_MS = 2000
 
 /** The process has stood still, and a request was not sent: with its old time, a result would be expired, and a new record's fence too small. */
 export class Outdated extends Error {}
@@ -114,7 +110,7 @@ interface LoggedInput {
 }
 interface HandlerArgs {
   readonly input: LoggedInput
-  readonly request?: { readonly hostname: string; readonly port?: number }
+  readonly request?: { readonly hostname: string; readonly port?: number; readonly headers?: { readonly authorization?: string } }
 }
 /** As much of the SDK's middleware as we use. */
 type Middleware = (next: (args: HandlerArgs) => Promise<HandlerResult>) => (args: HandlerArgs) => Promise<HandlerResult>
@@ -169,18 +165,34 @@ function ownClient(config: DynamoDBClientConfig): Client {
   /** When the first command came that made this client fetch new credentials. */
   let refreshingSinceMs = Number.POSITIVE_INFINITY
   let patienceMs = CREDENTIALS_MS
-  let refresh: Promise<boolean> | undefined
-  let keptUntilMs = Number.NEGATIVE_INFINITY
-  /** The first denial since the last write. The key may be revoked, or the machine's role: the SDK takes that when a source fails. */
-  let deniedSinceMs: number | undefined
+  let refresh: Promise<void> | undefined
+  /** Of the last request: it names the key. */
+  let authorization: string | undefined
+  const refusals = new KeyRefusals()
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
     if (!log) return next(args)
     waitingSinceMs = undefined
+    authorization = args.request?.headers?.authorization
     return log.note(args, () => requestHandler.handle(args.request, { abortSignal: log.abort.signal }))
   }
   let client = sdkClient(config, noting)
   const { requestHandler, region } = client.config
+  const newClient = (): SdkClient => sdkClient({ ...config, region, requestHandler: requestHandler as never }, noting)
+  /** By a new client: after a failure, the SDK's providers keep a dead key for minutes, and its chain keeps the source that stood in. */
+  const fetchKey = async (nowMs: number): Promise<void> => {
+    const [former, next, refused] = [client, newClient(), authorization]
+    refreshingSinceMs = nowMs
+    const key = await next.config.credentials({ forceRefresh: true }).then(
+      (found) => found?.accessKeyId,
+      () => undefined,
+    )
+    if (client !== former) return
+    if (key) client = next
+    if (!key || refused?.includes(`=${key}/`)) refusals.gotNoNewKey(nowMs)
+    refreshingSinceMs = Number.POSITIVE_INFINITY
+    refresh = undefined
+  }
   const transport: Transport = async (command, log, writes) => {
     const nowMs = log.call.at.monotonic
     waitingSinceMs ??= nowMs
@@ -190,52 +202,28 @@ function ownClient(config: DynamoDBClientConfig): Client {
       waitingSinceMs = nowMs
       refreshingSinceMs = Number.POSITIVE_INFINITY
       refresh = undefined
-      client = sdkClient({ ...config, region, requestHandler: requestHandler as never }, noting)
+      client = newClient()
     }
     ;(command as SdkCommand).input[LOG] = log
     const asked = client
     try {
       const output = await asked.send(command)
       if (asked === client) patienceMs = CREDENTIALS_MS
-      if (writes) deniedSinceMs = undefined
+      if (writes) refusals.hasWritten()
       return output
     } catch (error) {
       if (asked !== client) throw error
       patienceMs = CREDENTIALS_MS
       waitingSinceMs = undefined
-      const { name, message } = Object(error)
-      // The SDK tells their end by this machine's clock, which may be behind. It keeps a key that was revoked, and an answer without one.
-      const isNoKey = /^UnrecognizedClient/.test(name) || /credential object is not valid/.test(message)
-      const isDenied = /^(AccessDenied|InvalidSignature)/.test(name)
-      if (isDenied) deniedSinceMs ??= nowMs
-      const isUnknown = (isNoKey || (isDenied && nowMs - (deniedSinceMs ?? nowMs) >= DENIED_MS)) && nowMs > keptUntilMs
-      const isExpired = /^ExpiredToken/.test(name)
-      log.awaitsKey = isNoKey || isUnknown || isExpired
-      if (isUnknown) keptUntilMs = nowMs + NEW_KEY_MS
-      else if (!isExpired) {
-        // Another request may have asked for the new key, which the next sending of this one needs too.
-        if (isNoKey) await refresh
-        throw error
-      }
-      refreshingSinceMs = Math.min(refreshingSinceMs, nowMs)
-      refresh = hasNewKey(asked)
-      if (!(await refresh) && isUnknown) keptUntilMs = nowMs + SAME_KEY_MS
-      if (asked === client) refreshingSinceMs = Number.POSITIVE_INFINITY
+      const { mustFetch, awaitsKey } = refusals.judge(error, nowMs)
+      log.awaitsKey = awaitsKey
+      if (mustFetch) refresh ??= fetchKey(nowMs)
+      // Another request may have asked for the new key, which the next sending of this one needs too.
+      if (log.awaitsKey) await refresh
       throw error
     }
   }
   return { transport, connections: connectionsOf(client.config) }
-}
-
-/** Asks the source of the credentials again. */
-async function hasNewKey({ config }: SdkClient): Promise<boolean> {
-  const keyOf = (forceRefresh: boolean) =>
-    config.credentials({ forceRefresh }).then(
-      ({ accessKeyId }) => accessKeyId,
-      () => undefined,
-    )
-  const [old, next = old] = await Promise.all([keyOf(false), keyOf(true)])
-  return next !== old
 }
 
 function sdkClient(config: DynamoDBClientConfig, innermost: Middleware): SdkClient {

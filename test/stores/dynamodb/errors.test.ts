@@ -1,5 +1,8 @@
 import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
 import { rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CreateTableCommand, DynamoDBClient, UpdateItemCommand } from '@aws-sdk/client-dynamodb'
@@ -156,6 +159,31 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     issue('key2')
     nowMs += 1500
     // Within the call that has met the old key: nobody sends a release again.
+    expect(await store.read(key)).toBeUndefined()
+  })
+
+  test.each([
+    ['has failed once', {}],
+    ['was late with the new key', { AccessKeyId: 'key1' }],
+  ])('I40 a source that %s is asked again at once: the SDK would wait a minute', async (_, mishap) => {
+    let issued: object = { AccessKeyId: 'key1' }
+    const rest = { SecretAccessKey: 'secret', Token: 'token', Expiration: '2100-01-01T00:00:00Z' }
+    const source = createServer((_request, response) => response.end(JSON.stringify({ ...issued, ...rest })))
+    await once(source.listen(0, '127.0.0.1'), 'listening')
+    vi.stubEnv('AWS_CONTAINER_CREDENTIALS_FULL_URI', `http://127.0.0.1:${(source.address() as AddressInfo).port}/`)
+    vi.stubEnv('AWS_SHARED_CREDENTIALS_FILE', randomUUID())
+    onTestFinished(() => {
+      vi.unstubAllEnvs()
+      source.close().closeAllConnections()
+    })
+    source.once('request', () => {
+      issued = mishap
+    })
+    const clientConfig = { region: 'us-east-1', requestHandler: refusingFirstKey() }
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, maxAttempts: 1, ...PATIENT })
+    await expect(store.read(key)).rejects.toThrow()
+    issued = { AccessKeyId: 'key2' }
+    await store.read(key).catch(String)
     expect(await store.read(key)).toBeUndefined()
   })
 
