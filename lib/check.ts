@@ -217,7 +217,10 @@ export function refuseFramework({ length }: { readonly length: number }, args: r
 }
 
 function refuseThis(): never {
-  throw new AlonceError('CONFIG_INVALID', 'A key, scope or fingerprint must be a function of the arguments, without this.')
+  throw new AlonceError(
+    'CONFIG_INVALID',
+    'A key, scope, fingerprint or reconcile must be a function of the arguments, without this.',
+  )
 }
 
 const NO_THIS: object = /* @__PURE__ */ new Proxy({}, { get: refuseThis, ownKeys: refuseThis })

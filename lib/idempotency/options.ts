@@ -311,7 +311,7 @@ function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan,
   if (typeof given === 'object' && typeof given?.reconcile === 'function') {
     // `{ reconcile: this.reconcile }` is not the method's object: it would read `undefined` there, and decide by that.
     const self = isPlain(given) && Reflect.ownKeys(given).length === 1 ? undefined : given
-    return { hold: true, reconcile: async (crashed) => awaited(await given.reconcile.call(self, crashed)) }
+    return { hold: true, reconcile: async (crashed) => awaited(await computed(given.reconcile, [crashed], self)) }
   }
   if (given === 'retry' || given === 'hold') return { hold: given === 'hold', reconcile: undefined }
   throw configInvalid('onCrash', 'must be "retry", "hold" or { reconcile }, a function.')

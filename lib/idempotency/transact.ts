@@ -93,7 +93,9 @@ const unable = ({ call }: Claim): AlonceError =>
 
 const LOOK_MS = 250
 /** The database may hear a moment later that a connection has broken. */
-const OPEN_LOOKS = 8
+const OPEN_MS = 2000
+/** It may restart. But it also seems away when transactions around such calls have filled the pool. */
+const AWAY_MS = 10_000
 
 /**
  * After a rollback, a step that is aborted would be taken again. So this waits until they are `settled`, unless the caller's own
@@ -101,11 +103,13 @@ const OPEN_LOOKS = 8
  */
 export async function awaitSteps(claim: Claim, within: Within, settled: Promise<unknown>): Promise<void> {
   const done = settled.then(() => 'settled')
-  for (let open = 0; open < OPEN_LOOKS; ) {
+  const { clock, timer } = claim.call.plan.store.runtime
+  const fromMs = clock.monotonic()
+  for (;;) {
     const ending = await Promise.race([done, claim.lease.fromOrigin(() => within.ending().catch(() => undefined))])
     if (ending === 'settled' || ending === 'committed') return
-    if (ending === 'unknown') open++
-    else if (ending) return void (await done)
-    await atMost(claim.call.plan.store.runtime.timer, LOOK_MS, done)
+    if (typeof ending === 'object') return void (await done)
+    if (clock.monotonic() - fromMs > (ending ? OPEN_MS : AWAY_MS)) return
+    await atMost(timer, LOOK_MS, done)
   }
 }

@@ -157,3 +157,14 @@ test('a frame with any one bit changed ends the stream at once', () => {
     expect(new FrameReader(2 ** 32).read(damaged), `bit ${bit}`).toBeUndefined()
   }
 })
+
+test.each([
+  [2000, false],
+  [100_000, true],
+])('a frame of %i bytes that comes in parts is a transfer: %s', (bytes, isLarge) => {
+  const stream = new PassThrough()
+  const [writer, reader] = [new FrameWriter(stream), new FrameReader(bytes)]
+  writer.write({ id: 1, code: 0, body: new Uint8Array(bytes) })
+  writer.flush()
+  expect([reader.read(stream.read(1448)), reader.awaitsLarge]).toEqual([[], isLarge])
+})

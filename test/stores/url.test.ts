@@ -390,6 +390,37 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
     expect(await client.sendCommand(['CLIENT', 'ID'])).toBe(before)
   })
 
+  test('a Redis that is out of memory is not left for a replica', async () => {
+    const replica = await startRedis(['--replicaof', '127.0.0.1', '1'])
+    onTestFinished(() => replica.stop())
+    const to = new URL(serverUrl('redis'))
+    const network = await silentNetwork(to)
+    const { client, close } = (await withIoredis(network.url, 60_000)) ?? notInstalled('Redis', 'ioredis')
+    const admin = (await withIoredis(replica.url, 60_000)) ?? notInstalled('Redis', 'ioredis')
+    onTestFinished(() => Promise.all([close(), admin.close()]).then(() => void network.close()))
+    await client.sendCommand(['PING'])
+    to.port = new URL(replica.url).port
+    await admin.client.sendCommand(['CONFIG', 'RESETSTAT'])
+    await expect(client.sendCommand(['EVAL', "return redis.error_reply('OOM so it is')", '1', 'k'])).rejects.toThrow('OOM')
+    await expect.poll(() => admin.client.sendCommand(['INFO', 'commandstats'])).toMatch(/eval|ping/)
+    for (let look = 0; look < 5; look++) expect(await client.sendCommand(['ROLE'])).toContain('master')
+  })
+
+  test('a connection to Redis whose answers all come late gives way to a quicker one', async () => {
+    const { client, close } = (await withIoredis(serverUrl('redis'), 60_000)) ?? notInstalled('Redis', 'ioredis')
+    onTestFinished(close)
+    const ask = () => client.sendCommand(['CLIENT', 'ID'])
+    const before = await ask()
+    let nowMs = performance.now()
+    using _ = vi.spyOn(performance, 'now').mockImplementation(() => nowMs)
+    for (const seconds of [400, 0, 400, 0, 0, 0, 0, 0, 400, 400]) {
+      const asked = ask()
+      nowMs += seconds * 1000
+      expect(await asked).toBe(before)
+    }
+    await expect.poll(ask).not.toBe(before)
+  })
+
   test('both clients of Redis, if it was started again and loads its data', async () => {
     const former = await startRedis(['--key-load-delay', '5000', '--loading-process-events-interval-bytes', '1024'])
     onTestFinished(() => former.stop())

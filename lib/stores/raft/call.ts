@@ -109,7 +109,7 @@ export class ServerCall extends Call {
         const hasWaited = this.at.monotonic - sent.monotonic >= this.#server.totalTimeoutMs * WAITED_SHARE
         const isLate = link.heard !== heard && !this.hasMetTransfer && silence.isLateTooLong(this.at.monotonic)
         if (uploads.giveUp(this, wasSent ? body.byteLength : 0, hasWaited) || isSilent) link.reset(cause)
-        else if (isLate) link.tryAnother?.(2 * this.#server.requestTimeoutMs)
+        else if (isLate) link.tryAnother?.(this.#server.requestTimeoutMs)
       })
     })
   }

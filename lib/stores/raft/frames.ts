@@ -17,6 +17,8 @@ export interface Frame {
  */
 const HEAD = 33
 const CHECKED_FROM = 12
+/** A smaller frame may come in parts too, but fills no line. */
+const LARGE_BYTES = 16_384
 export const MAX_REQUEST_BYTES: number = 8 * 1024 * 1024
 export const MAX_ANSWER_BYTES: number = 64 * 1024 * 1024
 
@@ -73,6 +75,10 @@ export class FrameReader {
 
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes
+  }
+
+  get awaitsLarge(): boolean {
+    return this.#neededBytes > LARGE_BYTES
   }
 
   /** @returns the frames that `chunk` completes; `undefined` if one is too large or damaged, which ends the stream */

@@ -159,7 +159,7 @@ export class SocketLink implements Link {
   #receive(reader: FrameReader, chunk: Buffer): void {
     const frames = reader.read(chunk)
     this.heard++
-    if (frames?.length === 0) this.downloadedBytes += chunk.length
+    if (frames?.length === 0 && reader.awaitsLarge) this.downloadedBytes += chunk.length
     if (!frames) this.reset(new Error('An answer is too large, or damaged'))
     for (const { id, code, time, body } of frames ?? []) {
       if (id === 0) this.#greet(helloOf(body))

@@ -32,10 +32,11 @@ test('a reconcile that has lost its object lifts no hold', async () => {
       return ageMs < this.settleMs ? 'hold' : 'retry'
     }
   }
+  const sloppy = new Function('{ ageMs }', 'return ageMs < this.settleMs ? "hold" : "retry"') as Payments['reconcile']
   const world = new World()
   const charge = vi.fn(declined)
   const options = { ...once('pay'), key: 1, store: memoryStore({ runtime: world.client() }) }
-  for (const onCrash of ['hold', { reconcile: new Payments().reconcile }, new Payments()] as const) {
+  for (const onCrash of ['hold', { reconcile: new Payments().reconcile }, { reconcile: sloppy }, new Payments()] as const) {
     await withIdempotency({ ...options, onCrash }, charge).catch(String)
     await world.advance(120_000)
   }

@@ -2,6 +2,7 @@ import { idempotentBatch } from 'alonce/batch'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { currentOperation, withIdempotency } from '../../../lib/index.ts'
+import { systemRuntime } from '../../../lib/runtime.ts'
 import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { type Server, startPostgres } from '../../../scripts/servers.ts'
 import { PATIENT } from '../../support/patience.ts'
@@ -54,6 +55,27 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
       )
     await expect(pay()).rejects.toThrow(failure === 'thrown' ? 'at COMMIT' : 'rolled back')
     expect([await pay(), fees]).toEqual(['paid', 1])
+  })
+
+  test.each(['savepoint', 'away'])('I34 not without end, for it may hold up a transaction around the call: %s', async (key) => {
+    const within = await pool.connect()
+    let skippedMs = 0
+    const query = async (text: string, values: unknown[]) => {
+      if (!text.includes(' AS writer')) return pool.query(text, values)
+      skippedMs += 6000
+      return key === 'away' ? Promise.reject(new Error('No connection is free')) : pool.query(text, values)
+    }
+    const clock = { monotonic: () => performance.now() + skippedMs, wall: () => Date.now() + skippedMs }
+    const store = postgresStore({ client: { query }, runtime: { ...systemRuntime, clock }, ...PATIENT })
+    await within.query('BEGIN; SAVEPOINT s')
+    const failed = withIdempotency({ store, operation: 'pay', key }, async ({ checkpoint, complete }) => {
+      void checkpoint('endless', () => new Promise(String))
+      await complete('paid', { within })
+      await within.query('ROLLBACK TO s')
+      throw new Error('afterwards')
+    })
+    await expect(failed.finally(() => within.release(true))).rejects.toThrow('afterwards')
+    expect(skippedMs).toBeLessThanOrEqual(12_000)
   })
 
   test('V6 a batch does not report its message as done', async () => {
