@@ -6,7 +6,7 @@ import { type Model, walk } from './walk.ts'
 import { worldOf, worlds } from './worlds.ts'
 
 /** `npm run explore` walks these, too. */
-const LARGE = /-3x2$|blurred-2x2$/
+const LARGE = /-3x2$|shared-4x1$|blurred-2x2$/
 const small = worlds.filter(({ name }) => !LARGE.test(name))
 
 describe('every order of requests in a small world keeps the rules', () => {
