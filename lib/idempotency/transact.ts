@@ -105,11 +105,14 @@ export async function awaitSteps(claim: Claim, within: Within, settled: Promise<
   const done = settled.then(() => 'settled')
   const { clock, timer } = claim.call.plan.store.runtime
   const fromMs = clock.monotonic()
+  let openSinceMs: number | undefined
   for (;;) {
     const ending = await Promise.race([done, claim.lease.fromOrigin(() => within.ending().catch(() => undefined))])
     if (ending === 'settled' || ending === 'committed') return
     if (typeof ending === 'object') return void (await done)
-    if (clock.monotonic() - fromMs > (ending ? OPEN_MS : AWAY_MS)) return
+    const nowMs = clock.monotonic()
+    if (ending) openSinceMs ??= nowMs
+    if (ending ? nowMs - (openSinceMs ?? nowMs) > OPEN_MS : nowMs - fromMs > AWAY_MS) return
     await atMost(timer, LOOK_MS, done)
   }
 }

@@ -75,10 +75,7 @@ class Successors implements NodeRedis {
     this.#tryAtMs = fromMs + this.#timeoutMs
     const [former, next] = [this.#current, this.#connect()]
     this.#count(next, 1)
-    const isBetter = await next.client.sendCommand(['EVAL', PROBE, '1', key]).then(
-      () => systemClock.monotonic() - fromMs < withinMs,
-      () => false,
-    )
+    const isBetter = await answersWithin(next, key, withinMs).catch(() => false)
     if (isBetter && !this.#isClosed && this.#current === former) {
       this.#current = next
       this.#lateSinceMs = Number.POSITIVE_INFINITY
@@ -95,4 +92,13 @@ class Successors implements NodeRedis {
     this.#busy.delete(connection)
     connection.close().catch(() => undefined)
   }
+}
+
+async function answersWithin({ client }: Connection, key: string, ms: number): Promise<boolean> {
+  const probe = ['EVAL', PROBE, '1', key]
+  // The first one waits for the login.
+  await client.sendCommand(probe)
+  const fromMs = systemClock.monotonic()
+  await client.sendCommand(probe)
+  return systemClock.monotonic() - fromMs < ms
 }

@@ -126,6 +126,7 @@ interface SdkCommand {
 interface SdkClient extends CommandSender {
   readonly middlewareStack: MiddlewareStack
   readonly config: {
+    readonly systemClockOffset: number
     readonly region: () => Promise<string>
     credentials(options: { readonly forceRefresh: boolean }): Promise<{ readonly accessKeyId: string }>
     readonly requestHandler: HttpHandler & { handle(request: unknown, options: object): Promise<HandlerResult> }
@@ -178,15 +179,16 @@ function ownClient(config: DynamoDBClientConfig): Client {
   }
   let client = sdkClient(config, noting)
   const { requestHandler, region } = client.config
-  const newClient = (): SdkClient => sdkClient({ ...config, region, requestHandler: requestHandler as never }, noting)
+  const newClient = (): SdkClient =>
+    sdkClient(
+      { ...config, region, requestHandler: requestHandler as never, systemClockOffset: client.config.systemClockOffset },
+      noting,
+    )
   /** By a new client: after a failure, the SDK's providers keep a dead key for minutes, and its chain keeps the source that stood in. */
   const fetchKey = async (nowMs: number): Promise<void> => {
     const [former, next, refused] = [client, newClient(), authorization]
     refreshingSinceMs = nowMs
-    const key = await next.config.credentials({ forceRefresh: true }).then(
-      (found) => found?.accessKeyId,
-      () => undefined,
-    )
+    const key = await freshKeyOf(next)
     if (client !== former) return
     if (key) client = next
     if (!key || refused?.includes(`=${key}/`)) refusals.gotNoNewKey(nowMs)
@@ -203,6 +205,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
       refreshingSinceMs = Number.POSITIVE_INFINITY
       refresh = undefined
       client = newClient()
+      void freshKeyOf(client)
     }
     ;(command as SdkCommand).input[LOG] = log
     const asked = client
@@ -225,6 +228,13 @@ function ownClient(config: DynamoDBClientConfig): Client {
   }
   return { transport, connections: connectionsOf(client.config) }
 }
+
+/** The option tells a provider of the user's to drop what it has cached. */
+const freshKeyOf = ({ config }: SdkClient): Promise<string | undefined> =>
+  config.credentials({ forceRefresh: true }).then(
+    (found) => found?.accessKeyId,
+    () => undefined,
+  )
 
 function sdkClient(config: DynamoDBClientConfig, innermost: Middleware): SdkClient {
   // The SDK would never read its credentials file again, which somebody may keep fresh. For its retry mode it need not.

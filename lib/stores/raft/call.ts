@@ -107,7 +107,8 @@ export class ServerCall extends Call {
         const wasSent = giveUp()
         resolve({ outcome: 'unanswered', cause, wasSent })
         const hasWaited = this.at.monotonic - sent.monotonic >= this.#server.totalTimeoutMs * WAITED_SHARE
-        const isLate = link.heard !== heard && !this.hasMetTransfer && silence.isLateTooLong(this.at.monotonic)
+        const isLate =
+          link.heard !== heard && !(this.#hasMetUpload || link.awaitsLarge) && silence.isLateTooLong(this.at.monotonic)
         if (uploads.giveUp(this, wasSent ? body.byteLength : 0, hasWaited) || isSilent) link.reset(cause)
         else if (isLate) link.tryAnother?.(this.#server.requestTimeoutMs)
       })

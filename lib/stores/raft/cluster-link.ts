@@ -44,6 +44,10 @@ export class ClusterLink implements Link {
     return this.#leader.downloadedBytes
   }
 
+  get awaitsLarge(): boolean {
+    return this.#leader.awaitsLarge
+  }
+
   get hasOthers(): boolean {
     return this.#cluster.addresses.length > 1
   }

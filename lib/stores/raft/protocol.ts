@@ -106,9 +106,11 @@ export interface Link {
    * @returns a function that gives the request up, and says whether it had been sent
    */
   send(kind: RequestKind, body: Uint8Array, done: (answer: Answer | Unanswered) => void): () => boolean
+  /** A large answer has come in part. */
+  readonly awaitsLarge?: boolean
   /** Ends the connection. The next request makes a new one. */
   reset(cause: Error): void
-  /** Changes to a new connection, if one has answered within this time. */
+  /** Changes to a new connection, if one answers a request within this time. */
   tryAnother?(withinMs: number): void
   /** Also those to other members. */
   close?(): void

@@ -40,6 +40,7 @@ export class SocketLink implements Link {
   readonly name: string
   heard = 0
   downloadedBytes = 0
+  awaitsLarge = false
   readonly #endpoint: Endpoint
   readonly #pending = new Map<number, Frame & { readonly done: Done }>()
   #connection: Connection | undefined
@@ -93,7 +94,7 @@ export class SocketLink implements Link {
   }
 
   tryAnother(withinMs: number): void {
-    if (!this.#beside && this.#connection?.open) this.#keepBeside(this.#connect(), withinMs)
+    if (!this.#beside && this.#connection?.open) this.#keepBeside(this.#connect(withinMs), SLOW_HANDSHAKE_MS)
   }
 
   #keepBeside(connection: Connection, ms: number): void {
@@ -106,7 +107,8 @@ export class SocketLink implements Link {
     for (const connection of [this.#beside, this.#connection]) if (connection) this.#fail(connection, cause)
   }
 
-  #connect(): Connection {
+  /** `probeMs`: how soon it must answer, should another be open by then. */
+  #connect(probeMs = 0): Connection {
     const upgrade = get(this.#endpoint, CONNECT_PATH, { headers: { connection: 'upgrade', upgrade: PROTOCOL } })
     const connection: Connection = { upgrade }
     upgrade.on('error', (error) => this.#fail(connection, error))
@@ -114,8 +116,10 @@ export class SocketLink implements Link {
     upgrade.on('upgrade', (response, socket, head) => {
       const receive = this.#open(connection, socket)
       connection.said = helloIn(response)
-      if (connection === this.#beside && this.#connection?.open) connection.open?.writer.write(PROBE)
-      else this.#serveBy(connection)
+      if (connection === this.#beside && this.#connection?.open) {
+        connection.open?.writer.write(PROBE)
+        this.#keepBeside(connection, probeMs)
+      } else this.#serveBy(connection)
       receive(head)
     })
     upgrade.on('socket', (socket) => socket.unref())
@@ -159,7 +163,8 @@ export class SocketLink implements Link {
   #receive(reader: FrameReader, chunk: Buffer): void {
     const frames = reader.read(chunk)
     this.heard++
-    if (frames?.length === 0 && reader.awaitsLarge) this.downloadedBytes += chunk.length
+    this.awaitsLarge = reader.awaitsLarge
+    if (frames?.length === 0) this.downloadedBytes += chunk.length
     if (!frames) this.reset(new Error('An answer is too large, or damaged'))
     for (const { id, code, time, body } of frames ?? []) {
       if (id === 0) this.#greet(helloOf(body))

@@ -187,6 +187,25 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await store.read(key)).toBeUndefined()
   })
 
+  test('I40 a new key keeps what the SDK has learned of our wrong clock', async () => {
+    let issued = 0
+    const credentials = async () => ({ accessKeyId: `key${++issued}`, secretAccessKey: 'secret' })
+    const gate: { handle(request: object): Promise<{ response: { headers: { date: string } } }> } = refusingFirstKey()
+    const years: string[] = []
+    const handle = async (request: { headers: { 'x-amz-date': string } }) => {
+      years.push(request.headers['x-amz-date'].slice(0, 4))
+      const answer = await gate.handle(request)
+      answer.response.headers.date = new Date('2090-06-01').toUTCString()
+      return answer
+    }
+    await dynamodbStore({
+      tableName: 'alonce',
+      clientConfig: localConfig({ credentials, requestHandler: { handle } as never }),
+      ...PATIENT,
+    }).read(key)
+    expect([issued, years.at(-1)]).toEqual([2, '2090'])
+  })
+
   test('L8 all requests that meet a deleted key wait for the new one, however slow its source', async () => {
     const keys = ['key1', 'key2']
     const credentials = async () => {

@@ -75,7 +75,7 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
       throw new Error('afterwards')
     })
     await expect(failed.finally(() => within.release(true))).rejects.toThrow('afterwards')
-    expect(skippedMs).toBeLessThanOrEqual(12_000)
+    expect(skippedMs).toBe(12_000)
   })
 
   test('V6 a batch does not report its message as done', async () => {

@@ -92,6 +92,10 @@ function acknowledging() {
     get heard() {
       return world.now
     },
+    // Parts of small answers.
+    get downloadedBytes() {
+      return Math.floor(world.now / 1000)
+    },
     send: () => () => true,
     reset,
     tryAnother: vi.fn(),

@@ -54,7 +54,7 @@ test.each([
 ])('a slow connection stays if %s', async (_what, other) => {
   const { cluster, askFor, link } = await behind([1])
   Object.assign(cluster, { leader: 1, ...other })
-  link.tryAnother(500)
+  link.tryAnother(1000)
   await expect.poll(() => cluster.closed).toBe(1)
   expect([await askFor(100), cluster.closed]).toEqual(['done', 1])
 })
