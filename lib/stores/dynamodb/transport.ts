@@ -3,12 +3,11 @@ import type { Call } from '../call.ts'
 import { longest, readClock } from '../server-clock.ts'
 import { MAX_AGE_MS, type TableClock } from './clock.ts'
 import { type Connections, connectionsOf, type HttpHandler, type HttpRequest, noteHealth } from './connections.ts'
-import { KeyRefusals } from './key-refusals.ts'
+import { Credentials, type Source } from './credentials.ts'
 import type { CommandSender, Settings } from './options.ts'
 
-/** New credentials that take longer are taken for lost. */
-const CREDENTIALS_MS = 5000
-const MAX_CREDENTIALS_MS = 80_000
+/** As a key's end, it has the SDK ask us for each request. */
+const LONG_AGO = /* @__PURE__ */ new Date(0)
 
 /** The process has stood still, and a request was not sent: with its old time, a result would be expired, and a new record's fence too small. */
 export class Outdated extends Error {}
@@ -110,7 +109,7 @@ interface LoggedInput {
 }
 interface HandlerArgs {
   readonly input: LoggedInput
-  readonly request?: { readonly hostname: string; readonly port?: number; readonly headers?: { readonly authorization?: string } }
+  readonly request?: { readonly hostname: string; readonly port?: number }
 }
 /** As much of the SDK's middleware as we use. */
 type Middleware = (next: (args: HandlerArgs) => Promise<HandlerResult>) => (args: HandlerArgs) => Promise<HandlerResult>
@@ -128,7 +127,7 @@ interface SdkClient extends CommandSender {
   readonly config: {
     readonly systemClockOffset: number
     readonly region: () => Promise<string>
-    credentials(options: { readonly forceRefresh: boolean }): Promise<{ readonly accessKeyId: string }>
+    readonly credentials: Source
     readonly requestHandler: HttpHandler & { handle(request: unknown, options: object): Promise<HandlerResult> }
   }
 }
@@ -161,86 +160,37 @@ export const throughClient =
  * take a twentieth of each call.
  */
 function ownClient(config: DynamoDBClientConfig): Client {
-  /** When the first command came after the last HTTP request. Infinity: there has been none yet. */
-  let waitingSinceMs: number | undefined = Number.POSITIVE_INFINITY
-  /** When the first command came that made this client fetch new credentials. */
-  let refreshingSinceMs = Number.POSITIVE_INFINITY
-  let patienceMs = CREDENTIALS_MS
-  let refresh: Promise<void> | undefined
-  /** Of the last request: it names the key. */
-  let authorization: string | undefined
-  const refusals = new KeyRefusals()
+  // The SDK would never read its credentials file again, which somebody may keep fresh. For its retry mode it need not.
+  const base = { ignoreCache: true, retryMode: 'standard', ...config, maxAttempts: 1, cacheMiddleware: true }
+  const sdkClient = (more: object): SdkClient => new DynamoDBClient({ ...base, ...more }) as unknown as SdkClient
+  const client = sdkClient({ credentials: async () => ({ ...credentials.key, expiration: LONG_AGO }) })
+  const { requestHandler, region } = client.config
+  // A client that sends nothing finds keys as the SDK does.
+  const credentials = new Credentials(() => {
+    const finder = sdkClient({ region, requestHandler, systemClockOffset: client.config.systemClockOffset })
+    return (options) => region().then(() => finder.config.credentials(options))
+  })
   const noting: Middleware = (next) => (args) => {
     const log = args.input[LOG]
-    if (!log) return next(args)
-    waitingSinceMs = undefined
-    authorization = args.request?.headers?.authorization
-    return log.note(args, () => requestHandler.handle(args.request, { abortSignal: log.abort.signal }))
+    return log ? log.note(args, () => requestHandler.handle(args.request, { abortSignal: log.abort.signal })) : next(args)
   }
-  let client = sdkClient(config, noting)
-  const { requestHandler, region } = client.config
-  const newClient = (): SdkClient =>
-    sdkClient(
-      { ...config, region, requestHandler: requestHandler as never, systemClockOffset: client.config.systemClockOffset },
-      noting,
-    )
-  /** By a new client: after a failure, the SDK's providers keep a dead key for minutes, and its chain keeps the source that stood in. */
-  const fetchKey = async (nowMs: number): Promise<void> => {
-    const [former, next, refused] = [client, newClient(), authorization]
-    refreshingSinceMs = nowMs
-    const key = await freshKeyOf(next)
-    if (client !== former) return
-    if (key) client = next
-    if (!key || refused?.includes(`=${key}/`)) refusals.gotNoNewKey(nowMs)
-    refreshingSinceMs = Number.POSITIVE_INFINITY
-    refresh = undefined
-  }
+  if (client.middlewareStack.remove(NO_RETRIES.name)) client.middlewareStack.add((next) => next, NO_RETRIES)
+  client.middlewareStack.add(noting, INNERMOST)
   const transport: Transport = async (command, log, writes) => {
-    const nowMs = log.call.at.monotonic
-    waitingSinceMs ??= nowMs
-    // The SDK waits for ever for a lost answer with new credentials. A new client asks again, and has longer: the source may be slow.
-    if (nowMs - Math.min(waitingSinceMs, refreshingSinceMs) > patienceMs) {
-      patienceMs = Math.min(4 * patienceMs, MAX_CREDENTIALS_MS)
-      waitingSinceMs = nowMs
-      refreshingSinceMs = Number.POSITIVE_INFINITY
-      refresh = undefined
-      client = newClient()
-      void freshKeyOf(client)
-    }
+    const { at } = log.call
+    await credentials.prepare(at)
+    const { key } = credentials
     ;(command as SdkCommand).input[LOG] = log
-    const asked = client
     try {
-      const output = await asked.send(command)
-      if (asked === client) patienceMs = CREDENTIALS_MS
-      if (writes) refusals.hasWritten()
+      const output = await client.send(command)
+      if (writes) credentials.refusals.hasWritten()
       return output
     } catch (error) {
-      if (asked !== client) throw error
-      patienceMs = CREDENTIALS_MS
-      waitingSinceMs = undefined
-      const { mustFetch, awaitsKey } = refusals.judge(error, nowMs)
-      log.awaitsKey = awaitsKey
-      if (mustFetch) refresh ??= fetchKey(nowMs)
-      // Another request may have asked for the new key, which the next sending of this one needs too.
-      if (log.awaitsKey) await refresh
+      const nextKey = key === credentials.key ? credentials.afterFailure(error, at.monotonic) : undefined
+      log.awaitsKey = nextKey !== undefined
+      await nextKey
       throw error
     }
   }
   return { transport, connections: connectionsOf(client.config) }
-}
-
-/** The option tells a provider of the user's to drop what it has cached. */
-const freshKeyOf = ({ config }: SdkClient): Promise<string | undefined> =>
-  config.credentials({ forceRefresh: true }).then(
-    (found) => found?.accessKeyId,
-    () => undefined,
-  )
-
-function sdkClient(config: DynamoDBClientConfig, innermost: Middleware): SdkClient {
-  // The SDK would never read its credentials file again, which somebody may keep fresh. For its retry mode it need not.
-  const files = { ignoreCache: true, retryMode: 'standard' }
-  const client = new DynamoDBClient({ ...files, ...config, maxAttempts: 1, cacheMiddleware: true }) as unknown as SdkClient
-  if (client.middlewareStack.remove(NO_RETRIES.name)) client.middlewareStack.add((next) => next, NO_RETRIES)
-  client.middlewareStack.add(innermost, INNERMOST)
-  return client
 }

@@ -5,6 +5,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import { CreateTableCommand, DynamoDBClient, UpdateItemCommand } from '@aws-sdk/client-dynamodb'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
@@ -22,6 +23,16 @@ import { World } from '../../support/world.ts'
 
 const key = lockKey('a')
 const acquire = { type: 'lock.acquire', key, owner: 'A', leaseMs: 10_000 } as const
+
+/** The recipe of `guarantees.md`. */
+function madeAnew() {
+  const make = () => new DynamoDBClient().config.credentialDefaultProvider({}) as DynamoDBClient['config']['credentials']
+  let source = make()
+  return (options?: object) => {
+    if (Object(options).forceRefresh) source = make()
+    return source(options)
+  }
+}
 
 async function stage() {
   const world = new World()
@@ -163,9 +174,10 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
   })
 
   test.each([
-    ['has failed once', {}],
-    ['was late with the new key', { AccessKeyId: 'key1' }],
-  ])('I40 a source that %s is asked again at once: the SDK would wait a minute', async (_, mishap) => {
+    ['has failed once', {}, {}],
+    ['was late with the new key', { AccessKeyId: 'key1' }, {}],
+    ['is named as the guarantees say, and has failed once', {}, { credentials: madeAnew() }],
+  ])('I40 a source that %s is asked again at once: the SDK would wait a minute', async (_, mishap, named) => {
     let issued: object = { AccessKeyId: 'key1' }
     const rest = { SecretAccessKey: 'secret', Token: 'token', Expiration: '2100-01-01T00:00:00Z' }
     const source = createServer((_request, response) => response.end(JSON.stringify({ ...issued, ...rest })))
@@ -179,7 +191,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     source.once('request', () => {
       issued = mishap
     })
-    const clientConfig = { region: 'us-east-1', requestHandler: refusingFirstKey() }
+    const clientConfig = { region: 'us-east-1', requestHandler: refusingFirstKey(), ...named }
     const store = dynamodbStore({ tableName: 'alonce', clientConfig, maxAttempts: 1, ...PATIENT })
     await expect(store.read(key)).rejects.toThrow()
     issued = { AccessKeyId: 'key2' }
@@ -229,18 +241,18 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await world.run(failure)).toMatchObject({ code: 'STORE_UNAVAILABLE', key })
   })
 
-  test('a token that has expired at the source of the credentials is a denial: nothing was sent', async () => {
-    let isOver = false
+  test('a token that has expired at the source of the credentials is a denial: nothing was written', async () => {
+    const last = { accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date(0) }
     const credentials = async () => {
-      if (isOver) throw Object.assign(new Error('Token expired'), { name: 'ExpiredTokenException' })
-      return { accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date(0) }
+      if (last.accessKeyId === 'key1') throw Object.assign(new Error('Token expired'), { name: 'ExpiredTokenException' })
+      return last
     }
     const store = dynamodbStore({
       tableName: 'alonce',
       clientConfig: localConfig({ credentials, requestHandler: refusingFirstKey() }),
     })
     await store.read(key)
-    isOver = true
+    last.accessKeyId = 'key1'
     await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_DENIED' })
   })
 
@@ -326,17 +338,21 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
   })
 
   /** A store that has worked, and whose first credentials have ended. `next` says when the later ones come. */
-  async function refreshing(next: (issued: number) => Promise<void> | undefined, whoKnows = 'the SDK', config = {}) {
+  async function refreshing(
+    next: (issued: number, options?: object) => Promise<void> | undefined,
+    whoKnows = 'the SDK',
+    config = {},
+  ) {
     let [issued, nowMs, patienceMs] = [0, 0, 0]
     const issue = () => ({ accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date('2100-01-01') })
-    const first = issue()
-    const credentials = async () => {
-      if (++issued > 1) await next(issued)
+    const [first, startMs] = [issue(), Date.now()]
+    const credentials = async (options?: object) => {
+      if (++issued > 1) await next(issued, options)
       return issued > 1 ? issue() : first
     }
     const runtime: Runtime = {
       ...systemRuntime,
-      clock: { monotonic: () => nowMs, wall: () => Date.now() },
+      clock: { monotonic: () => nowMs, wall: () => startMs + nowMs },
       timer: { after: (ms, work) => systemRuntime.timer.after(ms && patienceMs, work) },
     }
     const clientConfig = { ...localConfig({ credentials, requestHandler: refusingFirstKey() }), ...config }
@@ -346,8 +362,8 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       return store.read(key)
     }
     await readAt(0)
-    if (whoKnows === 'the SDK') first.expiration.setTime(0)
-    else first.accessKeyId = 'key1'
+    if (whoKnows === 'the SDK') first.expiration.setTime(startMs + 1)
+    first.accessKeyId = 'key1'
     const failsAt = async (seconds: number, withIssued: number): Promise<void> => {
       await expect(readAt(seconds, 20)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
       await expect.poll(() => issued).toBe(withIssued)
@@ -363,10 +379,58 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
         who,
       )
       await failsAt(60, 2)
-      await failsAt(64, 2)
+      if (who === 'only DynamoDB') await failsAt(64, 2)
       expect([await readAt(66), issued()]).toEqual([undefined, 3])
     },
   )
+
+  test('L3 after a lost request a provider of the user’s is told to begin anew: it would wait for that request too', async () => {
+    const { readAt, failsAt } = await refreshing((issued, options) =>
+      issued > 2 && Object(options).forceRefresh ? undefined : new Promise(() => undefined),
+    )
+    await failsAt(60, 2)
+    expect(await readAt(66)).toBeUndefined()
+  })
+
+  test.each([
+    ['fails', 200_000, () => Promise.reject(new Error('away'))],
+    ['is silent', 200_000, () => new Promise(() => undefined)],
+    ['answers with nothing', 200_000, async () => undefined],
+    ['answers without a key', 200_000, async () => ({})],
+    ['is silent, and our clock two hours ahead', -3_600_000, () => new Promise(() => undefined)],
+  ])('I40 a key that DynamoDB takes is kept while its source %s', async (_, leftMs, mishap) => {
+    let [nowMs, asked] = [0, 0]
+    const good = { accessKeyId: 'key2', secretAccessKey: 'secret', expiration: new Date(Date.now() + leftMs) }
+    const credentials = async () => (nowMs > 0 && ++asked ? mishap() : good) as never
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime, maxAttempts: 1, ...PATIENT })
+    for (nowMs of [0, 2000, 10_000, 100_000]) expect(await store.read(key)).toBeUndefined()
+    expect(asked).toBeGreaterThan(0)
+  })
+
+  test.each([
+    ['before the old one ends', [0, 100, 101, 250]],
+    ['after a pause in which the old one has ended', [0, 250]],
+  ])('I40 the next key is fetched %s, and no request is refused', async (_, times) => {
+    let seconds = 0
+    const startMs = Date.now()
+    const first = { accessKeyId: 'first', secretAccessKey: 'secret', expiration: new Date(startMs + 200_000) }
+    const credentials = async () => (seconds ? setImmediate({ accessKeyId: 'key2', secretAccessKey: 'secret' }) : first)
+    const clock = { monotonic: () => seconds * 1000, wall: () => startMs + seconds * 1000 }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
+    const store = dynamodbStore({
+      tableName: 'alonce',
+      clientConfig,
+      runtime: { ...systemRuntime, clock },
+      maxAttempts: 1,
+      ...PATIENT,
+    })
+    for (seconds of times) {
+      if (seconds > 200) first.accessKeyId = 'key1'
+      expect(await setImmediate(await store.read(key))).toBeUndefined()
+    }
+  })
 
   test('L3 the client that asks again keeps the region: its source may be away too', async () => {
     onTestFinished(() => void vi.unstubAllEnvs())
@@ -380,10 +444,10 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
 
   test('L3 a lost request that follows refusals does not stop it either', async () => {
     const refusal = () => Promise.reject(Object.assign(new Error('STS is away'), { name: 'TimeoutError' }))
-    const { readAt, failsAt, issued } = await refreshing((n) => (n <= 3 ? refusal() : n === 4 ? new Promise(() => 0) : undefined))
+    const { readAt, failsAt, issued } = await refreshing((n) => (n <= 5 ? refusal() : n === 6 ? new Promise(() => 0) : undefined))
     for (const seconds of [60, 66]) await expect(readAt(seconds)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
-    await failsAt(67, 4)
-    expect([await readAt(73), issued()]).toEqual([undefined, 5])
+    await failsAt(66.5, 6)
+    expect([await readAt(73), issued()]).toEqual([undefined, 7])
   })
 
   test('L3 nor do two in a row', async () => {

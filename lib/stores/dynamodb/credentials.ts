@@ -1,0 +1,97 @@
+import type { ClockReading } from '../../records/time.ts'
+import { KeyRefusals } from './key-refusals.ts'
+
+/** How often the source is asked beside the requests. The SDK caches, and knows when a new key is due. */
+const ASK_EVERY_MS = 1000
+/** An answer that takes longer is taken for lost. The SDK would wait for ever. */
+const PATIENCE_MS = 5000
+const MAX_PATIENCE_MS = 80_000
+/** Requests that begin so soon after a key was seen to end wait for the next. Later ones try it: our clock may be wrong. */
+const ENDED_MS = 500
+
+export interface Key {
+  readonly accessKeyId: string
+  readonly secretAccessKey: string
+  readonly sessionToken?: string
+  readonly expiration?: Date
+}
+
+/** The option tells a provider of the user's to drop what it has cached. */
+export type Source = (options: { readonly forceRefresh: boolean }) => Promise<Key>
+
+interface Question {
+  readonly isAnew: boolean
+  /** Rejects with the source's error. */
+  readonly answered: Promise<void>
+  readonly ended: Promise<void>
+}
+
+const textOf = (key: Key | undefined): string => `${key?.accessKeyId} ${key?.secretAccessKey} ${key?.sessionToken}`
+
+/** The key that requests are signed with. It is kept until there is another, so an outage of its source is none of the store. */
+export class Credentials {
+  key: Key | undefined
+  readonly refusals: KeyRefusals = new KeyRefusals()
+  readonly #newSource: () => Source
+  /** The one that has given the key. */
+  #source: Source | undefined
+  #question: Question | undefined
+  #askedAtMs = Number.NEGATIVE_INFINITY
+  /** The first answer may wait for a person. */
+  #patienceMs = Number.POSITIVE_INFINITY
+  #lastWallMs = 0
+  #waitsUntilMs = Number.NEGATIVE_INFINITY
+
+  constructor(newSource: () => Source) {
+    this.#newSource = newSource
+  }
+
+  /** Before each request: what it must wait for. That rejects only if there is no key at all. */
+  prepare({ monotonic: nowMs, wall }: ClockReading): Promise<void> | undefined {
+    const endMs = Number(this.key?.expiration)
+    if (this.#lastWallMs < endMs && endMs <= wall) this.#waitsUntilMs = nowMs + ENDED_MS
+    this.#lastWallMs = wall
+    const mustWait = !this.key || nowMs < this.#waitsUntilMs
+    const sinceMs = nowMs - this.#askedAtMs
+    if (this.#question && sinceMs > this.#patienceMs) {
+      // The source may only be slow.
+      this.#patienceMs = Math.min(4 * this.#patienceMs, MAX_PATIENCE_MS)
+      this.#ask(nowMs, true)
+    } else if (!this.#question && (mustWait || sinceMs >= ASK_EVERY_MS)) this.#ask(nowMs, false)
+    if (!this.key) return this.#question?.answered
+    return mustWait ? this.#question?.ended : undefined
+  }
+
+  /** After a request with this key has failed. If the key is at fault: when the source has answered, or why it has not. */
+  afterFailure(error: unknown, nowMs: number): Promise<void> | undefined {
+    const { mustFetch, awaitsKey } = this.refusals.judge(error, nowMs)
+    if (mustFetch && !this.#question?.isAnew) this.#ask(nowMs, true)
+    return awaitsKey ? Promise.resolve(this.#question?.answered) : undefined
+  }
+
+  /** `isAnew`: after a failure, the SDK's providers keep a dead key for minutes, and its chain keeps the source that stood in. */
+  #ask(nowMs: number, isAnew: boolean): void {
+    const [former, source] = [this.key, (!isAnew && this.#source) || this.#newSource()]
+    const take = (found: Key | undefined): void => {
+      // Another question has brought a new key meanwhile.
+      if (this.key !== former) return
+      const isNew = found && textOf(found) !== textOf(former)
+      if (isAnew && (!found || found.accessKeyId === former?.accessKeyId)) this.refusals.gotNoNewKey(nowMs)
+      if (!isNew && this.#question?.answered !== answered) return
+      if (found) this.#source = source
+      if (isNew) this.key = found
+      this.#question = undefined
+      this.#patienceMs = PATIENCE_MS
+      this.#waitsUntilMs = Number.NEGATIVE_INFINITY
+    }
+    const answered = source({ forceRefresh: isAnew }).then(
+      (found) => take(found?.secretAccessKey === undefined ? undefined : found),
+      (error) => {
+        take(undefined)
+        if (this.key === former) throw error
+      },
+    )
+    this.#question = { isAnew, answered, ended: answered.catch(() => undefined) }
+    this.#askedAtMs = nowMs
+  }
+}
