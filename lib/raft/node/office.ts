@@ -5,13 +5,17 @@ import { type RaftStatus, transferTarget } from '../core/status.ts'
 import type { LogWriter } from './log-writer.ts'
 
 const MAX_BACK_OFF = 16
-/** In election timeouts. Many, for the disk may only be slow and the others down: then no election ends. */
-const MAX_IN_THE_WAY = 75
+/** In election timeouts, if the others answer. */
+const MAX_IN_THE_WAY = 25
+/** More if they don't, for the disk may only be slow and they down: then no election ends. */
+const MAX_IN_THE_WAY_UNHEARD = 75
 
 /** Another voter has written all entries. With those that the leader can't bring up to date, such voters are a majority. */
-function mayWriteWithout({ id, lastIndex, progress }: RaftStatus): boolean {
+function mayWriteWithout({ id, lastIndex, progress }: RaftStatus, among: 'all' | 'heard'): boolean {
   const others = progress.filter((each) => each.id !== id && !each.isLearner)
-  const able = others.filter(({ match, recentActive, state }) => match === lastIndex || !recentActive || state !== 'replicate')
+  const able = others.filter(({ match, recentActive, state }) =>
+    recentActive ? match === lastIndex || state !== 'replicate' : among === 'all',
+  )
   return able.some(({ match }) => match === lastIndex) && able.length > (others.length + 1) / 2
 }
 
@@ -89,8 +93,9 @@ export class Office {
     const { id, commit, progress } = status
     this.#behindTicks = progress.some((each) => each.id === id && each.match < commit) ? this.#behindTicks + 1 : 0
     if (Math.min(this.#behindTicks, stalledTicks) > (isFull ? 0 : electionTicks)) this.handOver()
-    this.#inTheWayTicks = stalledTicks > 0 && mayWriteWithout(status) ? this.#inTheWayTicks + 1 : 0
-    if (Math.min(this.#inTheWayTicks, stalledTicks) > MAX_IN_THE_WAY * electionTicks) this.handOver()
+    this.#inTheWayTicks = stalledTicks > 0 && mayWriteWithout(status, 'all') ? this.#inTheWayTicks + 1 : 0
+    const patience = mayWriteWithout(status, 'heard') ? MAX_IN_THE_WAY : MAX_IN_THE_WAY_UNHEARD
+    if (Math.min(this.#inTheWayTicks, stalledTicks) > patience * electionTicks) this.handOver()
   }
 
   applied({ term }: Entry): void {

@@ -49,6 +49,17 @@ const transfers = ({ sent }: Cluster): number =>
 const halfReceived = (cluster: Cluster): Promise<void> =>
   cluster.until('20 parts', () => cluster.sent.some((m) => m.type === 'SnapshotPartResp' && m.received >= 20))
 
+test('R11 a leader whose disk is too slow for a snapshot gives way to two that are up', async () => {
+  const { cluster, lead } = await leftBehind()
+  cluster.member(lead).diskMs = 5000
+  for (let turn = 0; turn < 120; turn++) {
+    cluster.submit(lead, 'x')
+    await cluster.run(100)
+  }
+  expect(cluster.node(lead).status().role).toBe('follower')
+  expect(await cluster.execute(await cluster.leader(), 'next')).toMatch(/:next$/)
+})
+
 describe('a shortage', () => {
   test('R9 too many open files do not end a member: it says so, answers reads, and goes on when they are closed', async () => {
     const cluster = await alone({ snapshotAfterBytes: 8 * KIB })
