@@ -9,12 +9,7 @@ import { lookup } from './lookup.ts'
 import { PgLogins } from './pg-logins.ts'
 import type { PostgresClient } from './postgres/store.ts'
 import type { NodeRedis } from './redis.ts'
-import { followingPrimary } from './redis-successor.ts'
-
-interface Connected<Client> {
-  readonly client: Client
-  close(): Promise<void>
-}
+import { type Connected, followingPrimary } from './redis-successor.ts'
 
 /**
  * For `import(…).catch`: a package that is not installed is `undefined`. (Bundlers, too, forgive an import that is caught so.) What the package

@@ -1,10 +1,12 @@
 import { systemClock } from '../runtime.ts'
 import type { NodeRedis } from './redis.ts'
 
-interface Connection {
-  readonly client: NodeRedis
+export interface Connected<Client> {
+  readonly client: Client
   close(): Promise<void>
 }
+
+type Connection = Connected<NodeRedis>
 
 /** Every refusal begins with a word in capitals. Not those of a login, nor those after which the client connects anew by itself. */
 const SICK = /^(?!NOAUTH|WRONGPASS|NOPERM|READONLY|MASTERDOWN|MOVED)[A-Z]+ /

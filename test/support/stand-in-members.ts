@@ -7,14 +7,14 @@ import { HELLO_HEADER, helloText, NO_BODY, OUTCOMES, PROTOCOL } from '../../lib/
 
 /** Each address leads to the member that `routes` names when a connection is made. `informed`: it knows that the last has gone. */
 export async function standIns(routes: number[], informed = 0) {
-  const cluster = { id: 'one', routes, leader: 0, full: 0, mute: 0, connections: 0, closed: 0 }
+  const cluster = { id: 'one', routes, leader: 0, full: 0, mute: 0, connections: 0, closed: 0, lastAsked: 0 }
   const members: string[] = []
   for (const place of routes.keys()) {
     const server = createServer().on('upgrade', (_request, socket) => {
       const memberId = cluster.routes[place]
       socket.on('end', () => socket.destroy()).on('close', () => cluster.closed++)
       if (!memberId) return void socket.destroy()
-      cluster.connections++
+      const connection = ++cluster.connections
       const [reader, writer] = [new FrameReader(100), new FrameWriter(socket)]
       const hello = helloText({
         clusterId: cluster.id,
@@ -24,6 +24,7 @@ export async function standIns(routes: number[], informed = 0) {
       })
       socket.write(`HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: ${PROTOCOL}\r\n${HELLO_HEADER}: ${hello}\r\n\r\n`)
       socket.on('error', String).on('data', (chunk) => {
+        cluster.lastAsked = connection
         if (memberId === cluster.mute) return
         const refusal = memberId === cluster.full ? 'disk-full' : 'not-leader'
         const code = OUTCOMES.indexOf(memberId === cluster.leader ? 'done' : refusal)

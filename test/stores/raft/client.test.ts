@@ -167,6 +167,16 @@ test.each([
   },
 )
 
+test('I11 it gets none while a large answer is on its way, which would have to begin anew', async () => {
+  const { world, ask, link } = acknowledging()
+  Object.assign(link, { awaitsLarge: true })
+  for (let second = 0; second < 30; second++) {
+    void ask(100)
+    await world.advance(1000)
+  }
+  expect(link.tryAnother).not.toHaveBeenCalled()
+})
+
 function silentServer() {
   const world = new World()
   const resets: number[] = []

@@ -1,4 +1,5 @@
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { systemRuntime } from '../../../lib/runtime.ts'
 import { ClusterLink } from '../../../lib/stores/raft/cluster-link.ts'
 import { endpointsOf } from '../../../lib/stores/raft/endpoint.ts'
 import { NO_BODY } from '../../../lib/stores/raft/protocol.ts'
@@ -65,6 +66,25 @@ test('a slow connection gives way to one that has answered in time', async () =>
   link.tryAnother(60_000)
   await expect.poll(() => cluster.closed).toBe(1)
   expect([await askFor(100), cluster.connections]).toEqual(['done', 2])
+})
+
+test('so it does to the same member, though that does not lead', async () => {
+  const { cluster, askFor, link } = await behind([1])
+  link.tryAnother(60_000)
+  await expect.poll(() => cluster.closed).toBe(1)
+  expect([await askFor(20), cluster.lastAsked]).toEqual(['not-leader', 2])
+})
+
+test('only the new connection’s answer is timed: a distant client’s handshake takes several round trips', async () => {
+  const { cluster, link } = await behind([1])
+  const greetedBy = new Map<number, number>()
+  using _ = vi.spyOn(systemRuntime.timer, 'after').mockImplementation((ms) => {
+    greetedBy.set(ms, cluster.connections)
+    return () => undefined
+  })
+  link.tryAnother(777)
+  await expect.poll(() => greetedBy.get(777)).toBeDefined()
+  expect(greetedBy.get(777)).toBe(2)
 })
 
 test('an election of a few seconds costs no connection, and a longer one few', async () => {

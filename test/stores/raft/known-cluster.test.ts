@@ -56,3 +56,10 @@ test('a member that has missed its replacement does not make a client forget the
   cluster.follow(ofLeader)
   expect(cluster.addresses).toEqual(['a', 'b', 'd'])
 })
+
+test('a member that tells ever new addresses does not fill the client’s memory', () => {
+  const cluster = new KnownCluster(['a'])
+  for (let told = 0; told < 1000; told++) cluster.meet('a', hello('one', ['a', `b${told}`]))
+  expect(cluster.addresses.length).toBeLessThan(300)
+  expect(cluster.addresses).toEqual(expect.arrayContaining(['a', 'b999']))
+})
