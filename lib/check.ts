@@ -27,6 +27,12 @@ export function shortText<T extends string | undefined>(option: string, value: T
   throw configInvalid(option, `must be a string of at most ${mostChars} characters.`)
 }
 
+export const MAX_LABEL_CHARS = 256
+
+/** Cut, not refused: it may be a customer's text, in a call that follows an effect. */
+export const labelText = (label: string | undefined): string | undefined =>
+  shortText('label', typeof label === 'string' ? label.slice(0, MAX_LABEL_CHARS).toWellFormed() : label, MAX_LABEL_CHARS)
+
 /** `what` it must be, where a function of any kind would say too little. */
 export function callable<T>(option: string, value: T, what = 'a function'): T {
   if (value === undefined || typeof value === 'function') return value
@@ -229,8 +235,9 @@ const NO_THIS: object = /* @__PURE__ */ new Proxy({}, { get: refuseThis, ownKeys
 export const computed = <A extends readonly unknown[], T>(given: T | ((...args: A) => T), args: A, self?: unknown): T =>
   typeof given === 'function' ? Reflect.apply(given, self ?? NO_THIS, args) : given
 
-/** For entrances that give it one argument. With a fallback for the second, all callers would be one. */
-export function checkScope({ scope }: { readonly scope?: unknown }): void {
-  if (typeof scope === 'function' && arityOf(scope) > 1)
-    throw configInvalid('scope', 'gets only the request, event or record here: give it one parameter.')
+/** For entrances that give these options one argument. With a fallback for the second, all callers would be one. */
+export function checkUnary(options: object, names: readonly string[] = ['key', 'keys', 'scope', 'fingerprint']): void {
+  for (const [name, given] of Object.entries(options))
+    if (names.includes(name) && typeof given === 'function' && arityOf(given) > 1)
+      throw configInvalid(name, 'gets only the request, event or record here: give it one parameter.')
 }

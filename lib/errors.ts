@@ -100,7 +100,8 @@ function retryAfter(ms: number | undefined): { readonly [name: string]: string }
 /** Whether it is an error of Alonce, of this copy of the package or another one, and has this code if one is given. */
 export function isAlonceError(error: unknown, code?: ErrorCode): error is AlonceError {
   if (!(error instanceof Error) || !Reflect.has(error, ALONCE)) return false
-  return code === undefined || (error as AlonceError).code === code
+  // As a filter it gets more: an index, or the arguments of a circuit breaker.
+  return (error as AlonceError).code === code || !(typeof code === 'string' || Array.isArray(code))
 }
 
 /** A wrong option: found at construction, never at the first request. */

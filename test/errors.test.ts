@@ -28,6 +28,15 @@ describe('errors', () => {
     expect(isAlonceError({ code: 'LOCK_HELD' })).toBe(false)
   })
 
+  test('are recognised by a filter that passes more: an index, or the payment of a circuit breaker', () => {
+    const filter: (error: unknown) => boolean = isAlonceError
+    const busy = new AlonceError('IN_PROGRESS', 'busy')
+    expect([new Error('declined'), busy].filter(filter)).toEqual([busy])
+    expect(Reflect.apply(filter, undefined, [busy, { cents: 5 }])).toBe(true)
+    // A misspelt code, or a list of them, must not swallow every error.
+    for (const code of ['LOCKHELD', ['LOCK_HELD']]) expect(isAlonceError(busy, code as never)).toBe(false)
+  })
+
   test('keep their cause', () => {
     const cause = new Error('socket hang up')
     expect(new AlonceError('STORE_UNAVAILABLE', 'gone', { cause }).cause).toBe(cause)

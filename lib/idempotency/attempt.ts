@@ -23,8 +23,8 @@ export type ResultPolicy = ErrorPolicy | 'unstorable'
 export type CallDecision =
   /** Run the function, then `complete` or `fail`. `around` is not the attempt's, or each turn of a job would keep all earlier ones in memory. */
   | { readonly kind: 'run'; readonly attempt: Attempt; readonly around?: readonly Signalling[] }
-  /** Return this instead, `undefined` too: a fresh copy of an earlier result. */
-  | { readonly kind: 'replay'; readonly value: unknown }
+  /** Return this instead, `undefined` too: a fresh copy of an earlier result, or what `reconcile` has found in `attempt`. */
+  | { readonly kind: 'replay'; readonly value: unknown; readonly attempt?: Attempt }
   /** Throw this instead: an earlier final error, or why there is no result. */
   | { readonly kind: 'rethrow'; readonly error: unknown }
   /** Run the function without a record, as the user has chosen. There is nothing to complete. */

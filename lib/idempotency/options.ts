@@ -3,10 +3,10 @@ import {
   callable,
   computed,
   isPlain,
+  labelText,
   oneOf,
   refuseUnknown,
   rounded,
-  shortText,
   synchronous,
   wholeNumber,
 } from '../check.ts'
@@ -112,7 +112,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   readonly traceparent?: (() => string | undefined) | undefined
   /**
    * Names the request for people: a text, or a function of the arguments, such as `(event) => event.orderId`. `alonce ls` and events show
-   * it, so never a secret. At most 256 characters. Default: Lambda's request id.
+   * it, so never a secret. It is cut to 256 characters. Default: Lambda's request id.
    */
   readonly label?: string | ((...args: A) => string | undefined) | undefined
   readonly onEvent?: OnEvent | undefined
@@ -153,7 +153,6 @@ const MAX_OPERATION_CHARS = 128
 export const MAX_LEASE_MS: number = DAY_MS
 const MAX_WAIT_MS = 900_000
 const MAX_RETAIN_MS = 400 * DAY_MS
-const MAX_LABEL_CHARS = 256
 const POLICIES = ['reject', 'run-unprotected'] as const
 
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */
@@ -271,13 +270,12 @@ function retentionOf(given: number | undefined, { capabilities }: Store): number
 /** People can do without a label, and the request can't wait: one that can't be made is left out. */
 function labelOf<A extends readonly unknown[]>(given: IdempotencyOptions<A>['label']): Plan['label'] {
   if (typeof given !== 'function') {
-    const label = shortText('label', given, MAX_LABEL_CHARS)
+    const label = labelText(given)
     return label === undefined ? undefined : () => label
   }
   return (args) => {
     try {
-      const label: unknown = unrejected(given(...(args as A)))
-      return typeof label === 'string' ? label.slice(0, MAX_LABEL_CHARS).toWellFormed() : undefined
+      return labelText(unrejected(given(...(args as A))))
     } catch {
       return undefined
     }

@@ -82,12 +82,13 @@ export function saysNotNow(error: unknown): boolean {
 export function comesOfAbort(thrown: unknown): boolean {
   const found = new Set([thrown])
   for (const error of found) {
-    const { name, type, reason, cause, errors, suppressed } = Object(error)
+    const { name, type, reason, cause, errors, suppressed, error: disposal, jse_cause: ofVError } = Object(error)
     // node-fetch takes the name from its class, which a minifier renames.
     if (ABORTS.includes(name) || name === 'TimeoutError' || type === 'aborted') return true
     // Not by its class: another copy of this package has another one.
     if (isAlonceError(error) && reason in CODE) return true
-    if (!isAlonceError(error) && found.size < MAX_CAUSES) for (const one of [cause, errors, suppressed].flat()) found.add(one)
+    if (!isAlonceError(error) && found.size < MAX_CAUSES)
+      for (const one of [cause, errors, suppressed, disposal, ofVError].flat()) found.add(one)
   }
   return false
 }

@@ -1,4 +1,4 @@
-import { callable } from '../check.ts'
+import { callable, MAX_LABEL_CHARS, shortText } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import type { OnEvent } from '../events.ts'
 import { anyOf, comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
@@ -63,6 +63,8 @@ export async function electLeader(options: ElectionOptions, handler: LeaderHandl
   callable('onLost', handler.onLost ?? undefined)
   const { signal } = options
   const [request] = lockRequests({ ...lockSettings(options, 'electLeader'), waitMs: 0 }, options.key, undefined)
+  // Not cut: others may take it for the leader's address.
+  shortText('label', options.label, MAX_LABEL_CHARS)
   let failures = 0
   while (!signal?.aborted) {
     const outcome = await stand(request)

@@ -1,4 +1,4 @@
-import { abortSignal, callable, flag, oneOf, refuseUnknown, rounded, shortText, wholeNumber } from '../check.ts'
+import { abortSignal, callable, flag, labelText, oneOf, refuseUnknown, rounded, wholeNumber } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import type { OnEvent } from '../events.ts'
 import type { LambdaContext } from '../lease/invocation.ts'
@@ -19,7 +19,7 @@ interface LeaseOptions {
    * Default: the invocation's remaining time on Lambda; elsewhere no limit, and an event `overdue` after 15 minutes.
    */
   readonly timeoutMs?: number | undefined
-  /** Names the holder for people; callers that are refused see it. Default: Lambda's request id, else nothing. */
+  /** Names the holder for people; callers that are refused see its first 256 characters. Default: Lambda's request id, else nothing. */
   readonly label?: string | undefined
   readonly onEvent?: OnEvent | undefined
 }
@@ -145,7 +145,6 @@ const ACCEPTED: { readonly [entrance in ApiFunction]: readonly (readonly string[
 
 const DEFAULT_WAIT_MS = 5000
 const MAX_MS = 86_400_000
-const MAX_LABEL = 256
 const MAX_PERMITS = 1_000_000
 
 /** @throws AlonceError `CONFIG_INVALID`, naming the option. */
@@ -174,7 +173,7 @@ export function lockSettings<A extends readonly unknown[]>(
     signal: abortSignal('signal', options.signal),
     onHeld: oneOf('onHeld', onHeld, ['reject', 'skip']) ?? 'reject',
     onStoreUnavailable: oneOf('onStoreUnavailable', onStoreUnavailable, ['reject', 'run-unprotected']) ?? 'reject',
-    label: shortText('label', options.label, MAX_LABEL),
+    label: labelText(options.label),
     onEvent: callable('onEvent', options.onEvent),
   }
 }

@@ -1,5 +1,13 @@
 import { describe, expect, test } from 'vitest'
-import { acquireLock, makeIdempotent, makeLocked, tryAcquireLock, withLock } from '../../lib/index.ts'
+import {
+  acquireLock,
+  electLeader,
+  makeIdempotent,
+  makeLocked,
+  tryAcquireLock,
+  withIdempotency,
+  withLock,
+} from '../../lib/index.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { World } from '../support/world.ts'
 
@@ -48,7 +56,7 @@ describe('a wrong option is named by CONFIG_INVALID', () => {
     ['onHeld', { store, key: 'k', onHeld: 'wait' }],
     ['onStoreUnavailable', { store, key: 'k', onStoreUnavailable: true }],
     ['label', { store, key: 'k', label: 7 }],
-    ['label', { store, key: 'k', label: 'x'.repeat(257) }],
+    ['label', { store, key: 'k', label: 257 }],
     ['onEvent', { store, key: 'k', onEvent: 'log' }],
     ['context', { store, key: 'k', context: {} }],
     ['context', { store, key: 'k', context: null }],
@@ -93,6 +101,21 @@ describe('a wrong option is named by CONFIG_INVALID', () => {
     await expect((acquireLock as Untyped)({ store, key: 'k', onHeld: 'skip' })).rejects.toMatchObject({ option: 'onHeld' })
     await expect((acquireLock as Untyped)({ store, key: 'k', onHeld: 'skip' })).rejects.toMatchObject({ option: 'onHeld' })
   })
+})
+
+test('a long label is cut: it may be a customer’s text, in a call that follows the charge', async () => {
+  const label = `x${'💶'.repeat(200)}`
+  const cut = `x${'💶'.repeat(127)}\uFFFD`
+  await using _ = await acquireLock({ store, key: 'memo', label })
+  await expect(run({ store, key: 'memo', waitMs: 0 })).rejects.toMatchObject({ code: 'LOCK_HELD', holder: cut })
+  const events: unknown[] = []
+  await withIdempotency({ store, operation: 'memo', key: 1, label, onEvent: (event) => void events.push(event) }, () => 1)
+  expect(events[0]).toMatchObject({ label: cut })
+})
+
+test('that of a leader is refused: others may take it for its address', async () => {
+  const options = { store, key: 'k', label: 'x'.repeat(257), signal: AbortSignal.abort() }
+  await expect(electLeader(options, { onLeading: () => undefined })).rejects.toMatchObject({ option: 'label' })
 })
 
 test('the least and the greatest values are taken, and undefined is no value', async () => {

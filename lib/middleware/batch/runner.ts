@@ -1,6 +1,7 @@
 import { checkCall, refuseStream } from '../../check.ts'
 import { AlonceError, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
+import type { Attempt } from '../../idempotency/attempt.ts'
 import { onceKey, payloadJson } from '../../idempotency/key.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { runWithin } from '../../idempotency/operation.ts'
@@ -140,6 +141,11 @@ const UNCOMMITTED =
 /** `unstored`: it runs again if it is delivered again. Those behind it must not have run by then, or the older change would win. */
 type Ran = 'unstored' | undefined
 
+function ranIn(attempt: Attempt): Ran {
+  if (attempt.isUncommitted) throw new AlonceError('OUTCOME_UNCERTAIN', UNCOMMITTED, { key: attempt.handle.key })
+  return attempt.isUnstored ? 'unstored' : undefined
+}
+
 /** Its result is not kept: nobody is there to get it, and a record without one is small. */
 async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStart'>, handle: () => unknown): Promise<Ran> {
   const begun = await beginOperation(plan, call)
@@ -150,7 +156,7 @@ async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStar
   }
   switch (begun.kind) {
     case 'replay':
-      return
+      return begun.attempt && ranIn(begun.attempt)
     case 'rethrow':
       // Kept by another entrance, and it has run: that there is no result to replay is no news for a queue.
       if (isAlonceError(begun.error, 'RESULT_TOO_LARGE') || isAlonceError(begun.error, 'RESULT_NOT_SERIALIZABLE')) return
@@ -169,8 +175,7 @@ async function runRecord(plan: Plan, call: CallInput & Pick<LoopLimits, 'mayStar
         throw error
       }
       await attempt.complete(undefined)
-      if (attempt.isUncommitted) throw new AlonceError('OUTCOME_UNCERTAIN', UNCOMMITTED, { key: attempt.handle.key })
-      return attempt.isUnstored ? 'unstored' : undefined
+      return ranIn(attempt)
     }
   }
 }

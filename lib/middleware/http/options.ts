@@ -1,5 +1,5 @@
 import { METHODS, STATUS_CODES } from 'node:http'
-import { checkScope, computed, readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
+import { checkUnary, computed, readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { askHook } from '../../events.ts'
 import { type IdempotencyOptions, type Payload, type Plan, planOf, unrejected } from '../../idempotency/options.ts'
@@ -81,7 +81,7 @@ const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */
 export function httpSettings<Q>(options: HttpIdempotencyOptions<Q>): HttpSettings {
   refuseInstance(options, 'HTTP')
-  checkScope(options)
+  checkUnary(options, ['scope'])
   if ('key' in options) throw configInvalid('key', 'is the header of the request: use "header" to name another one.')
   // What another library has stored is no response that this one could send again as it sends its own.
   if ('predecessor' in options) throw configInvalid('predecessor', 'is not an option of HTTP: use makeIdempotent meanwhile.')

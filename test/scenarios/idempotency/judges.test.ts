@@ -53,3 +53,14 @@ test('two refusals in a SuppressedError are no outcome', async () => {
   await expect(refused).rejects.toMatchObject({ name: 'SuppressedError' })
   expect(await withIdempotency(options, () => 'paid')).toBe('paid')
 })
+
+const timedOut = new DOMException('No answer', 'TimeoutError')
+
+test.each([
+  ['of a disposal', new SuppressedError(timedOut, new Error('declined'))],
+  ['within a VError', Object.assign(new Error('pay'), { cause: () => timedOut }, Object.fromEntries([['jse_cause', timedOut]]))],
+])('a time-out %s stays held, whatever onError says', async (_, error) => {
+  const options = { ...once('pay'), key: 1, onCrash: 'hold', onError: 'retry' } as const
+  await expect(withIdempotency(options, () => Promise.reject(error))).rejects.toBe(error)
+  await expect(withIdempotency(options, () => 'paid')).rejects.toMatchObject({ code: 'IN_PROGRESS' })
+})

@@ -54,3 +54,17 @@ test('a form’s field `x[1000000]` is refused before its holes are walked; `x[1
   expect(looks).toBeLessThan(100_000)
   expect(await pay(Object.assign([], { 1: 'a' }))).toBe('paid')
 })
+
+test.each<[string, string, () => unknown]>([
+  ['key', 'idempotentBatch', () => idempotentBatch(async () => undefined, { ...once(), key: scope })],
+  [
+    'fingerprint',
+    'idempotentBatch',
+    () => idempotentBatch(async () => undefined, { ...once(), key: () => 1, fingerprint: scope }),
+  ],
+  ['key', 'idempotent', () => idempotent({ ...once(), key: scope })],
+  ['fingerprint', 'idempotent', () => idempotent({ ...once(), key: () => 1, fingerprint: scope })],
+  ['key', 'locked', () => locked({ store: once().store, key: scope })],
+])('I22 a %s that waits for a second argument is refused by %s', (option, _where, make) => {
+  expect(make).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))
+})

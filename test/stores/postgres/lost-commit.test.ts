@@ -1,6 +1,7 @@
 import { idempotentBatch } from 'alonce/batch'
 import pg from 'pg'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
+import { onceKey } from '../../../lib/idempotency/key.ts'
 import { currentOperation, withIdempotency } from '../../../lib/index.ts'
 import { systemRuntime } from '../../../lib/runtime.ts'
 import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
@@ -88,6 +89,29 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     const handler = idempotentBatch(withoutCommit, { store, operation: 'pay', key: ({ body }) => body, onRecordFailure: String })
     const Records = [{ messageId: 'm', body: 'open', eventSource: 'aws:sqs', attributes: {} }]
     const answer = await handler({ Records } as never, {} as never).finally(() => within.release(true))
+    expect(answer).toEqual({ batchItemFailures: [{ itemIdentifier: 'm' }] })
+  })
+
+  test('V6 nor if reconcile has left it open', async () => {
+    const within = await pool.connect()
+    const reconcile = vi.fn(async () => {
+      await within.query('BEGIN')
+      return { result: await currentOperation().complete('paid', { within }) }
+    })
+    const store = postgresStore({ client: pool, ...PATIENT })
+    const options = { store, operation: 'pay', key: () => 'reconciled', onCrash: { reconcile } }
+    await store.execute({
+      type: 'once.begin',
+      key: onceKey('pay', { key: 'reconciled' }),
+      owner: 'dead',
+      leaseMs: 1,
+      retainMs: 600_000,
+      hold: true,
+    })
+    const handler = idempotentBatch(() => undefined, { ...options, waitMs: 60_000, onRecordFailure: String })
+    const Records = [{ messageId: 'm', body: '', eventSource: 'aws:sqs', attributes: {} }]
+    const answer = await handler({ Records } as never, {} as never).finally(() => within.release(true))
+    expect(reconcile).toHaveBeenCalledOnce()
     expect(answer).toEqual({ batchItemFailures: [{ itemIdentifier: 'm' }] })
   })
 
