@@ -12,7 +12,7 @@ import {
 } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { askHook, isPromise, type OnEvent } from '../events.ts'
-import { type LeaseSignal, saysNotNow } from '../lease/ended.ts'
+import { type LeaseSignal, resultOf, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
 import type { KeyPart } from '../records/key.ts'
@@ -213,7 +213,7 @@ const NAMES: { readonly [name in keyof Required<IdempotencyOptions>]: true } = {
 }
 
 function operationOf(operation: unknown): string {
-  if (typeof operation !== 'string' || operation === '' || operation.length > MAX_OPERATION_CHARS) {
+  if (typeof operation !== 'string' || ['', 'undefined'].includes(operation) || operation.length > MAX_OPERATION_CHARS) {
     throw configInvalid('operation', `is required: a name of 1 to ${MAX_OPERATION_CHARS} characters that never changes.`)
   }
   if (!operation.isWellFormed() || operation.includes('[object '))
@@ -318,7 +318,7 @@ function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan,
 /** A promise would be stored as a result that can't be, before anybody knows what it comes to. */
 async function awaited(decision: ReconcileDecision): Promise<ReconcileDecision> {
   const { result } = Object(decision)
-  return isPromise(result) ? { ...Object(decision), result: await result } : decision
+  return isPromise(result) || Array.isArray(result) ? { ...Object(decision), result: await resultOf(() => result) } : decision
 }
 
 function codecOf(codec: Codec | undefined): Codec {

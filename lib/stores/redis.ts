@@ -225,6 +225,12 @@ function connection(client: Ioredis | NodeRedis): Connection {
       sockets: () => (client.nodes?.() ?? [client]).map(({ stream }) => stream),
     }
   }
+  // Nothing public marks those of `createMultiDbClient`.
+  if (isObject && '_mgr' in client)
+    throw configInvalid(
+      'client',
+      'must not fail over between databases: each would grant the same lock. Take createClient, or a quorum.',
+    )
   // Their `sendCommand` takes other arguments.
   if (isObject && ('getSentinelNode' in client || 'masters' in client))
     throw configInvalid('client', 'must not be that of redis for Sentinel or for a cluster. Take ioredis for these.')

@@ -446,6 +446,7 @@ describe('doctor finds what is wrong', () => {
 
   test.skipIf(serverMissing('postgres')).each([
     ['a narrow column', 'ALTER TABLE $t ALTER body TYPE varchar(400)', 'error'],
+    ['a narrow version', 'ALTER TABLE $t ALTER version TYPE int', 'error'],
     ['a narrow domain', 'CREATE DOMAIN $t_d varchar(400); ALTER TABLE $t ALTER body TYPE $t_d', 'error'],
     ['an index of the body', 'CREATE INDEX ON $t (key) INCLUDE (body)', 'error'],
     ['an index of an expression', 'CREATE INDEX ON $t (lower(body))', 'warning'],
@@ -455,7 +456,7 @@ describe('doctor finds what is wrong', () => {
       'CREATE DOMAIN $t_d text CHECK (length(VALUE) < 400); ALTER TABLE $t ALTER body TYPE $t_d',
       'warning',
     ],
-  ])('PostgreSQL: %s takes a begin, but no result', async (_what, change, severity) => {
+  ])('PostgreSQL: %s does not take every record', async (_what, change, severity) => {
     const table = name()
     const client = new pg.Client(serverUrl('postgres'))
     await client.connect()

@@ -18,6 +18,7 @@ test.each<[string, object]>([
   ['store', { store: {} }],
   ['operation', { operation: undefined }],
   ['operation', { operation: '' }],
+  ['operation', { operation: 'undefined' }],
   ['operation', { operation: 'charge-[object Promise]' }],
   ['operation', { operation: 'x'.repeat(129) }],
   ['operation', { operation: '\ud800' }],

@@ -84,6 +84,13 @@ describe('streams are refused, and what they were for does not happen again', ()
     expect([refused.status, (await refused.json()) as object]).toMatchObject([500, { code: 'RESULT_NOT_SERIALIZABLE' }])
     expect([runs, cancelled]).toEqual([1, true])
   })
+
+  test('so is one whose clone is still read', async () => {
+    const events = new Response(new ReadableStream(), { headers: { 'Content-Type': 'text/event-stream' } })
+    await expect(fetchIdempotency(async () => events.clone(), options())(post())).rejects.toMatchObject({
+      code: 'CONFIG_INVALID',
+    })
+  })
 })
 
 describe('Lambda', () => {

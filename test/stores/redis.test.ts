@@ -2,7 +2,14 @@ import { once } from 'node:events'
 import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
-import { createClient, createClientPool, createCluster, createSentinel } from 'redis'
+import {
+  createClient,
+  createClientPool,
+  createCluster,
+  createMultiDbClient,
+  createMultiDbClientPool,
+  createSentinel,
+} from 'redis'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
@@ -346,6 +353,13 @@ test('I33 the clients of redis for Sentinel and for a cluster are refused: each 
   const nodes = [{ host: '127.0.0.1', port: 1 }]
   for (const client of [createSentinel({ name: 'main', sentinelRootNodes: nodes }), createCluster({ rootNodes: [] })])
     expect(() => redisStore({ client: client as never })).toThrow('Take ioredis')
+})
+
+test('a client that fails over between databases is refused: each of them would grant the same lock', () => {
+  for (const create of [createMultiDbClient as unknown, createMultiDbClientPool as unknown] as ((
+    config: object,
+  ) => RedisOptions)[])
+    expect(() => redisStore({ client: create({ databases: [{ options: {} }] }).client })).toThrow('between databases')
 })
 
 test('the error of a refused script does not show the record, which ioredis puts into its own', async () => {

@@ -81,6 +81,7 @@ const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_re
   (SELECT min(indexrelid::regclass::text) FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey)
     JOIN pg_class c ON c.oid = indexrelid JOIN pg_am m ON m.oid = relam
     WHERE indrelid = to_regclass($1) AND attname = 'body' AND amname = 'btree') AS index,
+  (SELECT attlen IN (2, 4) FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = 'version')::text AS small,
   (${STRICTER}) AS stricter,
   EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
     WHERE i.indrelid = to_regclass($1) AND i.indisunique AND i.indnkeyatts = 1 AND a.attname = 'key')::text AS keyed`
@@ -152,7 +153,7 @@ function replicaFindings({ replica, commits, followers, connected, standbys, see
   return [{ check, severity: 'warning', found: `there are ${which}: a failover to one forgets the last commits`, remedy }]
 }
 
-function tableFinding({ found, persistence, keyed, narrow, index, stricter }: Answer, table: string): Finding {
+function tableFinding({ found, persistence, keyed, small, narrow, index, stricter }: Answer, table: string): Finding {
   const check = 'postgres.table'
   if (persistence === 'u')
     return {
@@ -167,6 +168,13 @@ function tableFinding({ found, persistence, keyed, narrow, index, stricter }: An
       severity: 'error',
       found: `the table ${table} has no primary key: every call fails`,
       remedy: `ALTER TABLE ${table} ADD PRIMARY KEY (key)`,
+    }
+  if (small === 'true')
+    return {
+      check,
+      severity: 'error',
+      found: `the column version of ${table} is too small for a version`,
+      remedy: `ALTER TABLE ${table} ALTER version TYPE bigint`,
     }
   if (narrow)
     return {

@@ -117,7 +117,8 @@ const isStandIn = (answer: Response): boolean => passesOn(answer) || answer?.hea
 async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ readonly kept: Kept } | 'streams'> {
   if (isStandIn(answer)) return 'streams'
   if (answer.headers.get('content-type')?.toLowerCase().startsWith('text/event-stream')) {
-    await answer.body?.cancel()
+    // Not awaited: a clone waits for its twin.
+    answer.body?.cancel().catch(() => undefined)
     return 'streams'
   }
   const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name.toLowerCase())))

@@ -28,6 +28,12 @@ interface Question {
 
 const textOf = (key: Key | undefined): string => `${key?.accessKeyId} ${key?.secretAccessKey} ${key?.sessionToken}`
 
+/** With an end in the past, so that the SDK asks us again. A spread alone would miss getters and hidden members. */
+export function forOneRequest(key: Key | undefined): Key {
+  const { accessKeyId, secretAccessKey, sessionToken } = Object(key)
+  return { ...key, accessKeyId, secretAccessKey, sessionToken, expiration: new Date(0) }
+}
+
 /** The key that requests are signed with. It is kept until there is another, so an outage of its source is none of the store. */
 export class Credentials {
   key: Key | undefined

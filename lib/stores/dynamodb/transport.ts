@@ -3,11 +3,8 @@ import type { Call } from '../call.ts'
 import { longest, readClock } from '../server-clock.ts'
 import { MAX_AGE_MS, type TableClock } from './clock.ts'
 import { type Connections, connectionsOf, type HttpHandler, type HttpRequest, noteHealth } from './connections.ts'
-import { Credentials, type Source } from './credentials.ts'
+import { Credentials, forOneRequest, type Source } from './credentials.ts'
 import type { CommandSender, Settings } from './options.ts'
-
-/** As a key's end, it has the SDK ask us for each request. */
-const LONG_AGO = /* @__PURE__ */ new Date(0)
 
 /** The process has stood still, and a request was not sent: with its old time, a result would be expired, and a new record's fence too small. */
 export class Outdated extends Error {}
@@ -163,7 +160,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
   // The SDK would never read its credentials file again, which somebody may keep fresh. For its retry mode it need not.
   const base = { ignoreCache: true, retryMode: 'standard', ...config, maxAttempts: 1, cacheMiddleware: true }
   const sdkClient = (more: object): SdkClient => new DynamoDBClient({ ...base, ...more }) as unknown as SdkClient
-  const client = sdkClient({ credentials: async () => ({ ...credentials.key, expiration: LONG_AGO }) })
+  const client = sdkClient({ credentials: async () => forOneRequest(credentials.key) })
   const { requestHandler, region } = client.config
   // A client that sends nothing finds keys as the SDK does.
   const credentials = new Credentials(() => {

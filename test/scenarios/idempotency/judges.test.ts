@@ -64,3 +64,16 @@ test.each([
   await expect(withIdempotency(options, () => Promise.reject(error))).rejects.toBe(error)
   await expect(withIdempotency(options, () => 'paid')).rejects.toMatchObject({ code: 'IN_PROGRESS' })
 })
+
+test('reconcile ends no hold with a list of look-ups of which one fails', async () => {
+  const world = new World()
+  const lookUp = vi.fn(async () => 'found').mockRejectedValueOnce(new Error('away'))
+  const onCrash = { reconcile: () => ({ result: [lookUp()] }) }
+  const options = { ...once('pay'), key: 1, store: memoryStore({ runtime: world.client() }), onCrash }
+  const answers: unknown[] = []
+  for (let call = 0; call < 3; call++) {
+    answers.push(await withIdempotency(options, declined).catch(String))
+    await world.advance(120_000)
+  }
+  expect(answers.slice(1)).toEqual(['Error: away', ['found']])
+})

@@ -432,6 +432,12 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     }
   })
 
+  test('credentials may hide their secret, as those of version 2 of the SDK do', async () => {
+    const credentials = Object.defineProperty({ accessKeyId: 'key2' }, 'secretAccessKey', { value: 'secret' }) as never
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
+    expect(await dynamodbStore({ tableName: 'alonce', clientConfig, ...PATIENT }).read(key)).toBeUndefined()
+  })
+
   test('L3 the client that asks again keeps the region: its source may be away too', async () => {
     onTestFinished(() => void vi.unstubAllEnvs())
     vi.stubEnv('AWS_REGION', 'eu-west-1')
