@@ -28,6 +28,12 @@ interface Question {
 
 const textOf = (key: Key | undefined): string => `${key?.accessKeyId} ${key?.secretAccessKey} ${key?.sessionToken}`
 
+/** The SDK has one name for a source that is not set up, and one that is away. This one has given a key before. */
+const asOutage = (cause: Error | undefined): unknown =>
+  cause?.name === 'CredentialsProviderError'
+    ? new Error('The credentials have ended, and their source gives no new ones.', { cause })
+    : cause
+
 /** With an end in the past, so that the SDK asks us again. A spread alone would miss getters and hidden members. */
 export function forOneRequest(key: Key | undefined): Key {
   const { accessKeyId, secretAccessKey, sessionToken } = Object(key)
@@ -45,6 +51,7 @@ export class Credentials {
   #askedAtMs = Number.NEGATIVE_INFINITY
   /** The first answer may wait for a person. */
   #patienceMs = Number.POSITIVE_INFINITY
+  #endedKey: Key | undefined
   #lastWallMs = 0
   #waitsUntilMs = Number.NEGATIVE_INFINITY
 
@@ -55,15 +62,14 @@ export class Credentials {
   /** Before each request: what it must wait for. That rejects only if there is no key at all. */
   prepare({ monotonic: nowMs, wall }: ClockReading): Promise<void> | undefined {
     const endMs = Number(this.key?.expiration)
-    if (this.#lastWallMs < endMs && endMs <= wall) this.#waitsUntilMs = nowMs + ENDED_MS
+    if (this.#lastWallMs < endMs && endMs <= wall) {
+      this.#waitsUntilMs = nowMs + ENDED_MS
+      this.#noteEnd()
+    }
     this.#lastWallMs = wall
     const mustWait = !this.key || nowMs < this.#waitsUntilMs
-    const sinceMs = nowMs - this.#askedAtMs
-    if (this.#question && sinceMs > this.#patienceMs) {
-      // The source may only be slow.
-      this.#patienceMs = Math.min(4 * this.#patienceMs, MAX_PATIENCE_MS)
-      this.#ask(nowMs, true)
-    } else if (!this.#question && (mustWait || sinceMs >= ASK_EVERY_MS)) this.#ask(nowMs, false)
+    this.#repeatLost(nowMs)
+    if (!this.#question && (mustWait || nowMs - this.#askedAtMs >= ASK_EVERY_MS)) this.#ask(nowMs, false)
     if (!this.key) return this.#question?.answered
     return mustWait ? this.#question?.ended : undefined
   }
@@ -71,8 +77,25 @@ export class Credentials {
   /** After a request with this key has failed. If the key is at fault: when the source has answered, or why it has not. */
   afterFailure(error: unknown, nowMs: number): Promise<void> | undefined {
     const { mustFetch, awaitsKey } = this.refusals.judge(error, nowMs)
-    if (mustFetch && !this.#question?.isAnew) this.#ask(nowMs, true)
+    if (mustFetch) {
+      this.#noteEnd()
+      if (this.#question?.isAnew) this.#repeatLost(nowMs)
+      else this.#ask(nowMs, true)
+    }
     return awaitsKey ? Promise.resolve(this.#question?.answered) : undefined
+  }
+
+  /** A silence has cost nothing up to now, and may be over. */
+  #noteEnd(): void {
+    if (this.#endedKey !== this.key) this.#patienceMs = PATIENCE_MS
+    this.#endedKey = this.key
+  }
+
+  /** With more patience each time: the source may only be slow. */
+  #repeatLost(nowMs: number): void {
+    if (!this.#question || nowMs - this.#askedAtMs <= this.#patienceMs) return
+    this.#patienceMs = Math.min(4 * this.#patienceMs, MAX_PATIENCE_MS)
+    this.#ask(nowMs, true)
   }
 
   /** `isAnew`: after a failure, the SDK's providers keep a dead key for minutes, and its chain keeps the source that stood in. */
@@ -94,7 +117,7 @@ export class Credentials {
       (found) => take(found?.secretAccessKey === undefined ? undefined : found),
       (error) => {
         take(undefined)
-        if (this.key === former) throw error
+        if (this.key === former) throw former ? asOutage(error) : error
       },
     )
     this.#question = { isAnew, answered, ended: answered.catch(() => undefined) }

@@ -438,6 +438,43 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await dynamodbStore({ tableName: 'alonce', clientConfig, ...PATIENT }).read(key)).toBeUndefined()
   })
 
+  test.each([
+    ['by our clock', 200_000],
+    ['as only DynamoDB knows', 250_000],
+  ])('I40 a source that was long silent is asked at once when the key ends, %s', async (_, lifeMs) => {
+    let seconds = 0
+    const startMs = Date.now()
+    const first = { accessKeyId: 'first', secretAccessKey: 'secret', expiration: new Date(startMs + lifeMs) }
+    const later = () => (seconds > 200 ? { accessKeyId: 'key2', secretAccessKey: 'secret' } : new Promise<never>(() => undefined))
+    const clock = { monotonic: () => seconds * 1000, wall: () => startMs + seconds * 1000 }
+    const clientConfig = localConfig({ credentials: async () => (seconds ? later() : first), requestHandler: refusingFirstKey() })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime: { ...systemRuntime, clock }, ...PATIENT })
+    for (seconds of [0, 100, 110, 190, 201]) {
+      if (seconds > 200) first.accessKeyId = 'key1'
+      expect(await store.read(key)).toBeUndefined()
+    }
+  })
+
+  test('I33 a source that is away when the key ends is no denial, which would end an election; nor may anything run unprotected', async () => {
+    const keys = [{ accessKeyId: 'key1', secretAccessKey: 'secret' }]
+    const away = Object.assign(new Error('Status 500'), { name: 'CredentialsProviderError' })
+    const credentials = async () => keys.pop() ?? Promise.reject(away)
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, maxAttempts: 2, ...PATIENT })
+    await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key, cause: { cause: away } })
+  })
+
+  test('I40 a new key changes no endpoint: the file that names it may be away just then', async () => {
+    onTestFinished(() => void vi.unstubAllEnvs())
+    vi.stubEnv('AWS_ENDPOINT_URL_DYNAMODB', 'http://private.invalid')
+    const [hosts, gate]: [Set<string>, { handle(request: object): unknown }] = [new Set(), refusingFirstKey()]
+    const handle = (request: { hostname: string }) => hosts.add(request.hostname) && vi.unstubAllEnvs() && gate.handle(request)
+    const credentials = async () => ({ accessKeyId: `key${hosts.size + 1}`, secretAccessKey: 'secret' })
+    const clientConfig = { region: 'us-east-1', credentials, requestHandler: { handle } as never }
+    await dynamodbStore({ tableName: 'alonce', clientConfig, ...PATIENT }).read(key)
+    expect([...hosts]).toEqual(['private.invalid'])
+  })
+
   test('L3 the client that asks again keeps the region: its source may be away too', async () => {
     onTestFinished(() => void vi.unstubAllEnvs())
     vi.stubEnv('AWS_REGION', 'eu-west-1')
