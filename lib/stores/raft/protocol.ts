@@ -1,4 +1,5 @@
 import type { IncomingMessage } from 'node:http'
+import { crc32 } from 'node:zlib'
 import { readable } from '../../check.ts'
 import type { Share } from '../../records/command.ts'
 import type { RecordKey } from '../../records/record.ts'
@@ -28,9 +29,17 @@ export interface ServerHello {
   readonly restoredFrom?: string | undefined
 }
 
-export const helloText = (hello: object): string => Buffer.from(JSON.stringify(hello)).toString('base64')
+const checksumOf = (hello: object): number => crc32(JSON.stringify(hello))
+
+export const helloText = (hello: object): string =>
+  Buffer.from(JSON.stringify({ ...hello, checksum: checksumOf(hello) })).toString('base64')
+
+/** `undefined` if it is damaged. Earlier builds send no checksum. */
 export const helloIn = ({ headers }: IncomingMessage): unknown =>
-  readable(() => JSON.parse(Buffer.from(String(headers[HELLO_HEADER]), 'base64').toString()))
+  readable(() => {
+    const { checksum, ...hello } = JSON.parse(Buffer.from(String(headers[HELLO_HEADER]), 'base64').toString())
+    return checksum === undefined || checksum === checksumOf(hello) ? hello : undefined
+  })
 
 /**
  * Their order is part of the protocol.
