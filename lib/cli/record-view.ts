@@ -87,7 +87,7 @@ export interface OnceView extends Common {
   readonly hold: boolean
   /** The attempt whose outcome is open, where later ones have only run `reconcile`. The other fields are the last of those. */
   readonly inDoubt?: { readonly attempt: number; readonly expiresAt?: string | undefined } | undefined
-  /** Only their names. */
+  /** Only their names. None once a result or an error is stored. */
   readonly checkpoints: readonly string[]
   /** Without the body. */
   readonly result?: { readonly form: string; readonly codec: string; readonly bytes: number } | undefined
@@ -204,7 +204,8 @@ export const stateCell = (state: State): Cell => ({ text: state, color: COLORS[s
 
 /** `ends in 9 min` */
 export function leaseText(view: RecordView, now: number): string {
-  if (view.kind === 'once' && view.state === 'completed') return `replayed, ends ${relativeTime(view.replayedUntilMs ?? 0, now)}`
+  if (view.kind === 'once' && view.state === 'completed')
+    return `${view.result?.form === 'error' ? 'error ' : ''}replayed, ends ${relativeTime(view.replayedUntilMs ?? 0, now)}`
   const ends = view.kind === 'lock' ? view.holders.map(({ expiresAtMs }) => expiresAtMs) : [view.expiresAtMs ?? 0]
   if (view.state === 'free' || ends.length === 0) return ''
   const last = Math.max(...ends)
@@ -301,7 +302,7 @@ function onceFacts(view: OnceView, clock: StoreClock): readonly (readonly [strin
       'after a crash',
       hold ? 'stays stuck until a call with a reconcile function decides, or an operator: alonce retry, settle or forget' : '',
     ],
-    ['checkpoints', checkpoints.join(', ')],
+    ['checkpoints', result?.form === 'error' ? 'not kept with an error: steps may have run' : checkpoints.join(', ')],
     ['result', result ? `${result.form}, ${result.codec}, ${result.bytes} bytes` : ''],
     ['replayed', replayedUntilMs === undefined ? '' : ending(replayedUntilMs, clock)],
     ['forgotten', epoch > 0 ? 'what ran before; later runs have other downstream keys' : ''],

@@ -106,6 +106,8 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
         throw new Error('not booked')
       })
     await expect(refund()).rejects.toThrow('not booked')
+    expect((await cli.run('get', 'refund', 'r-1')).out).toContain('steps may have run')
+    expect((await cli.run('ls', '--all')).out).toContain('error replayed')
     const settle = ['settle', 'refund', 'r-1', '--result', '"booked by hand"', ...WHY]
     expect(await cli.run(...settle)).toMatchObject({ status: 4, err: expect.stringContaining('--again') })
     expect(await cli.run(...settle, '--again')).toMatchObject({ status: 0, err: '' })

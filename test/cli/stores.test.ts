@@ -469,6 +469,21 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(url)).not.toHaveProperty(['postgres.table'])
   })
 
+  test.skipIf(serverMissing('postgres'))('PostgreSQL: a logical replica takes writes of its own', async () => {
+    const [table, url] = [name(), serverUrl('postgres')]
+    const client = new pg.Client(url)
+    await client.connect()
+    onTestFinished(() => client.end())
+    await client.query(`${postgresTable(table)}; CREATE PUBLICATION ${table} FOR TABLE ${table}`)
+    expect(await wrongWith(`${url}?table=${table}`)).not.toHaveProperty(['postgres.table'])
+    await client.query(
+      `CREATE SUBSCRIPTION ${table} CONNECTION '${url}' PUBLICATION ${table} WITH (create_slot = false, enabled = false, slot_name = NONE)`,
+    )
+    const wrong = await wrongWith(`${url}?table=${table}`)
+    await client.query(`DROP SUBSCRIPTION ${table}`)
+    expect(wrong).toMatchObject({ 'postgres.table': { severity: 'error', found: expect.stringContaining('logical replica') } })
+  })
+
   test.skipIf(serverMissing('postgres'))('PostgreSQL: of two roles that create the table at once, one is refused', async () => {
     const [table, schemas] = [name(), [name(), name()]]
     const client = new pg.Client(serverUrl('postgres'))

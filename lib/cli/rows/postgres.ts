@@ -82,6 +82,7 @@ const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_re
     JOIN pg_class c ON c.oid = indexrelid JOIN pg_am m ON m.oid = relam
     WHERE indrelid = to_regclass($1) AND attname = 'body' AND amname = 'btree') AS index,
   (SELECT attlen IN (2, 4) FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = 'version')::text AS small,
+  EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = to_regclass($1))::text AS subscribed,
   (${STRICTER}) AS stricter,
   EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
     WHERE i.indrelid = to_regclass($1) AND i.indisunique AND i.indnkeyatts = 1 AND a.attname = 'key')::text AS keyed`
@@ -153,8 +154,15 @@ function replicaFindings({ replica, commits, followers, connected, standbys, see
   return [{ check, severity: 'warning', found: `there are ${which}: a failover to one forgets the last commits`, remedy }]
 }
 
-function tableFinding({ found, persistence, keyed, small, narrow, index, stricter }: Answer, table: string): Finding {
+function tableFinding({ found, persistence, subscribed, keyed, small, narrow, index, stricter }: Answer, table: string): Finding {
   const check = 'postgres.table'
+  if (subscribed === 'true')
+    return {
+      check,
+      severity: 'error',
+      found: `the table ${table} is a logical replica: what runs here runs again at its publisher`,
+      remedy: 'Name the publisher in the URL. To move: stop its callers, let this one catch up, and drop the subscription.',
+    }
   if (persistence === 'u')
     return {
       check,
