@@ -9,7 +9,7 @@ export interface Connected<Client> {
 type Connection = Connected<NodeRedis>
 
 /** Every refusal begins with a word in capitals. Not those of a login, nor those after which the client connects anew by itself. */
-const SICK = /^(?!NOAUTH|WRONGPASS|NOPERM|READONLY|MASTERDOWN|MOVED)[A-Z]+ /
+const SICK = /^(?!NOAUTH|WRONGPASS|READONLY|MASTERDOWN|MOVED)[A-Z]+ /
 
 /** Changes nothing. A replica refuses it, and so do most primaries that are sick. */
 const PROBE = `redis.call('HDEL', KEYS[1], '')`

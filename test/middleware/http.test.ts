@@ -93,6 +93,12 @@ describe('streams are refused, and what they were for does not happen again', ()
   })
 })
 
+test('a body that is a stream of texts is stored: servers send it, though fetch wants bytes', async () => {
+  const handler = fetchIdempotency(async () => new Response(ReadableStream.from(['paid ', '5 €']) as never), options())
+  await handler(post())
+  expect(await (await handler(post())).text()).toBe('paid 5 €')
+})
+
 describe('Lambda', () => {
   // The last three are of a mapping template, or of a parser that drops the path: all paths would read alike.
   test.each([

@@ -352,7 +352,7 @@ describe.skipIf(missing)('I11 after a failover, a client leaves the former prima
   ])(
     '%s, if it is out of memory, can’t save, or hangs in a script; what is under way gets its answer',
     async (name, connected) => {
-      for (const word of ['OOM', 'MISCONF', 'BUSY', 'CLUSTERDOWN']) {
+      for (const word of ['OOM', 'MISCONF', 'BUSY', 'CLUSTERDOWN', 'NOPERM']) {
         const { client, close } = (await connected(serverUrl('redis'), 60_000)) ?? notInstalled(name, name)
         onTestFinished(close)
         const before = await client.sendCommand(['CLIENT', 'ID'])

@@ -78,7 +78,11 @@ async function bodyOf(original: Request | Response): Promise<Uint8Array> {
   const clone = original.clone()
   if (original.body) clones.set(original.body, clone)
   // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
-  return Buffer.from(await clone.arrayBuffer())
+  if (original.url || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
+  // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it.
+  const chunks: Uint8Array[] = []
+  for await (const chunk of clone.body) chunks.push(typeof chunk === 'string' ? Buffer.from(chunk) : chunk)
+  return Buffer.concat(chunks)
 }
 
 /** The shape of Lambda's answers, so that one record serves both. */
