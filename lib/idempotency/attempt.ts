@@ -143,7 +143,7 @@ export class Attempt {
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const isFailure = policy === 'retry' || policy === 'hold'
-    const transacted = await this.afterTransaction(isFailure)
+    const transacted = await this.afterTransaction()
     if (transacted) {
       if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : this.#successorsOutcome())
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
@@ -209,7 +209,7 @@ export class Attempt {
   async #fail(error: unknown): Promise<void> {
     const policy = this.#judge(error)
     if (policy === 'hold') this.isInDoubt = true
-    const transacted = await this.afterTransaction(true)
+    const transacted = await this.afterTransaction()
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
     if (isOpen && policy === 'store') await this.#storeError(error)
@@ -240,9 +240,9 @@ export class Attempt {
   }
 
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */
-  async afterTransaction(hasFailed = false): Promise<TransactionOutcome | undefined> {
+  async afterTransaction(): Promise<TransactionOutcome | undefined> {
     if (this.#transaction !== undefined) await this.#transaction.catch(() => undefined)
-    const within = hasFailed && this.#transacted?.outcome === 'completed' && this.#transacted.within
+    const within = this.#transacted?.outcome === 'completed' && this.#transacted.within
     if (within && this.#checkpoints?.isAtWork) await awaitSteps(this.claim, within, this.#checkpoints.settle())
     if (this.#transacted) this.claim.lease.finish('finished')
     return this.#transacted

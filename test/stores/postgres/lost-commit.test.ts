@@ -23,6 +23,7 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     ['away', 'thrown'],
     ['unaware', 'thrown'],
     ['away', 'returned'],
+    ['unaware', 'swallowed'],
   ])('I34 the database is %s at first: a %s failure waits for a step under way', async (state, failure) => {
     const within = await pool.connect()
     const asked = Promise.withResolvers<void>()
@@ -38,7 +39,7 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     let fees = 0
     const pay = () =>
       withIdempotency(
-        { store, operation: 'pay', key: [state, failure], storeWhen: (result) => result === 'paid' },
+        { store, operation: 'pay', key: [state, failure], storeWhen: (result) => result === 'paid' || failure === 'swallowed' },
         async ({ checkpoint, complete, attempt, signal }) => {
           const fee = checkpoint('fee', async () => {
             if (++fees > 1) return
