@@ -14,7 +14,14 @@ import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import type { ErrorPolicy } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
-import { awaitSteps, completeInTransaction, completeWithin, snapshotOf, type TransactionOutcome } from './transact.ts'
+import {
+  awaitSteps,
+  completeInTransaction,
+  completeWithin,
+  isRolledBack,
+  snapshotOf,
+  type TransactionOutcome,
+} from './transact.ts'
 
 /** What becomes of a value: as of an error, unless it is known that it can't be stored. */
 export type ResultPolicy = ErrorPolicy | 'unstorable'
@@ -143,7 +150,7 @@ export class Attempt {
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const isFailure = policy === 'retry' || policy === 'hold'
-    const transacted = await this.afterTransaction()
+    const transacted = await this.afterTransaction(isFailure)
     if (transacted) {
       if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : this.#successorsOutcome())
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
@@ -209,7 +216,7 @@ export class Attempt {
   async #fail(error: unknown): Promise<void> {
     const policy = this.#judge(error)
     if (policy === 'hold') this.isInDoubt = true
-    const transacted = await this.afterTransaction()
+    const transacted = await this.afterTransaction(true)
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
     if (isOpen && policy === 'store') await this.#storeError(error)
@@ -240,10 +247,11 @@ export class Attempt {
   }
 
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */
-  async afterTransaction(): Promise<TransactionOutcome | undefined> {
+  async afterTransaction(hasFailed = false): Promise<TransactionOutcome | undefined> {
     if (this.#transaction !== undefined) await this.#transaction.catch(() => undefined)
     const within = this.#transacted?.outcome === 'completed' && this.#transacted.within
-    if (within && this.#checkpoints?.isAtWork) await awaitSteps(this.claim, within, this.#checkpoints.settle())
+    if (within && this.#checkpoints?.isAtWork && (hasFailed || (await isRolledBack(this.claim, within))))
+      await awaitSteps(this.claim, within, this.#checkpoints.settle())
     if (this.#transacted) this.claim.lease.finish('finished')
     return this.#transacted
   }

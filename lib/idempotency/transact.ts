@@ -116,3 +116,8 @@ export async function awaitSteps(claim: Claim, within: Within, settled: Promise<
     await atMost(timer, LOOK_MS, done)
   }
 }
+
+/** For a function that has returned, and may have swallowed the failure of COMMIT. One short look: its transaction may be around the call. */
+export async function isRolledBack({ lease }: Claim, within: Within): Promise<boolean> {
+  return typeof (await lease.fromOrigin(() => within.ending({ timeoutMs: OPEN_MS }).catch(() => undefined))) === 'object'
+}

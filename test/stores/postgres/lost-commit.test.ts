@@ -23,7 +23,7 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     ['away', 'thrown'],
     ['unaware', 'thrown'],
     ['away', 'returned'],
-    ['unaware', 'swallowed'],
+    ['aware', 'swallowed'],
   ])('I34 the database is %s at first: a %s failure waits for a step under way', async (state, failure) => {
     const within = await pool.connect()
     const asked = Promise.withResolvers<void>()
@@ -51,6 +51,7 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
           fee.catch(String)
           await within.query('BEGIN')
           await complete('paid', { within })
+          if (state === 'aware') await within.query('ROLLBACK')
           if (failure === 'thrown') throw new Error('at COMMIT')
           return 'at COMMIT'
         },
@@ -78,6 +79,18 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     })
     await expect(failed.finally(() => within.release(true))).rejects.toThrow('afterwards')
     expect(skippedMs).toBe(12_000)
+  })
+
+  test('a success waits for no step in a transaction around the call, which others may be waiting for', async () => {
+    const within = await pool.connect()
+    const query = vi.fn((text: string, values: unknown[]) => pool.query(text, values))
+    const store = postgresStore({ client: { query }, ...PATIENT })
+    await within.query('BEGIN')
+    await withIdempotency({ store, operation: 'pay', key: 'around' }, ({ checkpoint, complete }) => {
+      void checkpoint('mail', () => new Promise(() => undefined))
+      return complete('paid', { within })
+    }).finally(() => within.release(true))
+    expect(query.mock.calls.filter(([text]) => text.includes(' AS writer')).length).toBeLessThanOrEqual(2)
   })
 
   test('V6 a batch does not report its message as done', async () => {
