@@ -90,7 +90,8 @@ function quietly(action: () => unknown): void {
 /** Node ends the process when standard error fails twice, as on a full disk. It may still have results to send. */
 function outliveLog(): void {
   // Beside others too: that of a pipe, which each worker thread has, throws the error again.
-  process.stderr.off('error', ignore).on('error', ignore)
+  // `Boolean` does nothing, and is the same listener in all copies of this package.
+  process.stderr.off('error', Boolean).on('error', Boolean)
 }
 
 export function printWarning(fields: object): void {

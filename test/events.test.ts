@@ -102,3 +102,12 @@ describe('events', () => {
     expect(String(warning.mock.calls[0]?.[0])).toContain('listener broke')
   })
 })
+
+test('many copies of the package share one listener of standard error: Node would warn of a leak', async () => {
+  using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  for (let copy = 0; copy < 20; copy++) {
+    vi.resetModules()
+    ;(await import('../lib/events.ts')).emitWarning('ours')
+  }
+  expect(warned.mock.calls.map(String).filter((text) => text !== 'ours')).toEqual([])
+})
