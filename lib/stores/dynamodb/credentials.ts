@@ -1,8 +1,9 @@
 import type { ClockReading } from '../../records/time.ts'
-import { KeyRefusals } from './key-refusals.ts'
+import { KeyRefusals, NEW_KEY_MS } from './key-refusals.ts'
 
 /** How often the source is asked beside the requests. The SDK caches, and knows when a new key is due. */
 const ASK_EVERY_MS = 1000
+const MAX_KEPT_MS = 150_000
 /** An answer that takes longer is taken for lost. The SDK would wait for ever. */
 const PATIENCE_MS = 5000
 const MAX_PATIENCE_MS = 80_000
@@ -34,6 +35,12 @@ const asOutage = (cause: Error | undefined): unknown =>
     ? new Error('The credentials have ended, and their source gives no new ones.', { cause })
     : cause
 
+/** In a key's last five minutes the SDK caches nothing, and a source such as Vault would make one each second, which AWS does not know yet. */
+function keptMs({ expiration }: Key, wallMs: number): number {
+  const lifeMs = Number(expiration ?? Number.NaN) - wallMs
+  return lifeMs <= 0 ? NEW_KEY_MS : Math.min(lifeMs / 2 || 0, MAX_KEPT_MS)
+}
+
 /** With an end in the past, so that the SDK asks us again. A spread alone would miss getters and hidden members. */
 export function forOneRequest(key: Key | undefined): Key {
   const { accessKeyId, secretAccessKey, sessionToken } = Object(key)
@@ -49,6 +56,7 @@ export class Credentials {
   #source: Source | undefined
   #question: Question | undefined
   #askedAtMs = Number.NEGATIVE_INFINITY
+  #keptUntilMs = Number.NEGATIVE_INFINITY
   /** The first answer may wait for a person. */
   #patienceMs = Number.POSITIVE_INFINITY
   #endedKey: Key | undefined
@@ -64,12 +72,14 @@ export class Credentials {
     const endMs = Number(this.key?.expiration)
     if (this.#lastWallMs < endMs && endMs <= wall) {
       this.#waitsUntilMs = nowMs + ENDED_MS
+      this.#keptUntilMs = nowMs
       this.#noteEnd()
     }
     this.#lastWallMs = wall
     const mustWait = !this.key || nowMs < this.#waitsUntilMs
     this.#repeatLost(nowMs)
-    if (!this.#question && (mustWait || nowMs - this.#askedAtMs >= ASK_EVERY_MS)) this.#ask(nowMs, false)
+    const isDue = nowMs >= Math.max(this.#askedAtMs + ASK_EVERY_MS, this.#keptUntilMs)
+    if (!this.#question && (mustWait || isDue)) this.#ask(nowMs, false)
     if (!this.key) return this.#question?.answered
     return mustWait ? this.#question?.ended : undefined
   }
@@ -108,7 +118,10 @@ export class Credentials {
       if (isAnew && (!found || found.accessKeyId === former?.accessKeyId)) this.refusals.gotNoNewKey(nowMs)
       if (!isNew && this.#question?.answered !== answered) return
       if (found) this.#source = source
-      if (isNew) this.key = found
+      if (isNew) {
+        this.key = found
+        this.#keptUntilMs = nowMs + keptMs(found, this.#lastWallMs)
+      }
       this.#question = undefined
       this.#patienceMs = PATIENCE_MS
       this.#waitsUntilMs = Number.NEGATIVE_INFINITY

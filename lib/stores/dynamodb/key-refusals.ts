@@ -1,5 +1,5 @@
 /** AWS takes seconds to learn of a new key, and a source such as Vault makes another each time it is asked. */
-const NEW_KEY_MS = 15_000
+export const NEW_KEY_MS = 15_000
 const SAME_KEY_MS = 1000
 /** A good key may lack the right for some request. One that has been denied for so long, and has not written, is no good. */
 const DENIED_MS = 2000
@@ -12,9 +12,10 @@ export class KeyRefusals {
 
   /** The SDK tells a key's end by this machine's clock, which may be behind. It keeps one that was revoked, and an answer without one. */
   judge(error: unknown, nowMs: number): { readonly mustFetch: boolean; readonly awaitsKey: boolean } {
-    const { name, message } = Object(error)
+    const { name, message, code } = Object(error)
     const isNoKey = /^UnrecognizedClient/.test(name) || /credential object is not valid/.test(message)
-    const isDenied = /^(AccessDenied|InvalidSignature)/.test(name)
+    // Node sends no token that has a control character.
+    const isDenied = /^(AccessDenied|InvalidSignature|IncompleteSignature)/.test(name) || code === 'ERR_INVALID_CHAR'
     if (isDenied) this.#deniedSinceMs ??= nowMs
     const isUnknown = (isNoKey || (isDenied && nowMs - (this.#deniedSinceMs ?? nowMs) >= DENIED_MS)) && nowMs > this.#keptUntilMs
     if (isUnknown) this.#keptUntilMs = nowMs + NEW_KEY_MS

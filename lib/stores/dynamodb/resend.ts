@@ -85,7 +85,7 @@ export class RetryingSender {
         wasKeyRefused ||= wasStale || log.awaitsKey
         if (!isConflict(cause)) cause = error
         if (sending < maxAttempts && (await this.#pause(sending, call))) continue
-        if (verdict.kind === 'stale') throw fatal(verdict.error, call)
+        if (verdict.kind === 'stale' && !log.hasNewKey) throw fatal(verdict.error, call)
         break
       }
       const isSuccess = Object(output).$metadata?.httpStatusCode === 200

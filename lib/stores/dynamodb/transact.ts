@@ -194,7 +194,7 @@ function marshalledValues(values: unknown, { index, name, marshall }: Place): It
     if (typeof values === 'object' && values !== null && !Array.isArray(values)) return marshall(values as Values)
   } catch {
     // What `marshall` says quotes the value.
-    const problem = `hold in item ${index} a value that DynamoDB has no type for, in "${name}": a class instance, a function, an empty set, or a number beyond 2^53.`
+    const problem = `hold in item ${index} a value that DynamoDB has no type for, in "${name}": a class instance, an empty set, or a number beyond 2^53.`
     throw configInvalid('items', problem)
   }
   throw configInvalid('items', `must be plain objects; "${name}" of item ${index} is none.`)

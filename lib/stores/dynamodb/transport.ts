@@ -27,6 +27,8 @@ export class RequestLog {
   isForeign = false
   /** The key was refused, which the transport tells only when it has a new one. */
   awaitsKey = false
+  /** The next request will be signed with another key. */
+  hasNewKey = false
   /** Where the last request went. */
   origin: string | undefined
   /** As it was thrown: a client may wrap it. */
@@ -186,6 +188,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
       const nextKey = key === credentials.key ? credentials.afterFailure(error, at.monotonic) : undefined
       log.awaitsKey = nextKey !== undefined
       await nextKey
+      log.hasNewKey = key !== credentials.key
       throw error
     }
   }

@@ -256,6 +256,55 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_DENIED' })
   })
 
+  test('I40 a source that comes back with the last sending has denied nothing: that would end an election', async () => {
+    const ids = ['key1', undefined, 'key2']
+    const credentials = async () => ({ accessKeyId: ids.shift() ?? expect.unreachable('away'), secretAccessKey: 'secret' })
+    const runtime = { ...systemRuntime, clock: { monotonic: () => 0, wall: () => Date.now() } }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey() })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime, ...PATIENT, maxAttempts: 2 })
+    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key })
+    expect(await store.read(key)).toBeUndefined()
+  })
+
+  test.each([
+    ['DynamoDB', refusingFirstKey('IncompleteSignatureException')],
+    ['Node', undefined],
+  ])('I40 a malformed key that %s refuses is not kept', async (_, requestHandler) => {
+    let [issued, nowMs] = [0, 0]
+    const credentials = async () => ({
+      accessKeyId: `key${++issued}`,
+      secretAccessKey: 'secret',
+      sessionToken: issued === 1 ? '\0' : 'a',
+    })
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const clientConfig = localConfig({ credentials, ...(requestHandler === undefined ? {} : { requestHandler }) })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime, ...PATIENT, maxAttempts: 1 })
+    for (nowMs of [0, 2000]) await expect(store.read(key)).rejects.toThrow()
+    expect(issued).toBe(2)
+  })
+
+  test.each([
+    ['in four minutes', 240_000, [1, 1, 1, 2]],
+    ['in the past, by our fast clock', -1000, [1, 1, 2, 3]],
+  ])('I40 a key that ends %s is not replaced each second: AWS would know none of them', async (_, lifeMs, asked) => {
+    let [issued, nowMs] = [0, 0]
+    const credentials = async () => ({
+      accessKeyId: `new${++issued}`,
+      secretAccessKey: 'secret',
+      expiration: new Date(Date.now() + lifeMs),
+    })
+    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
+    const store = dynamodbStore({
+      tableName: 'alonce',
+      clientConfig: localConfig({ credentials, requestHandler: refusingFirstKey() }),
+      runtime,
+    })
+    const keys = new Set<number>()
+    const counts: number[] = []
+    for (nowMs of [0, 10_000, 100_000, 140_000]) counts.push(await store.read(key).then(() => keys.add(issued).size))
+    expect(counts).toEqual(asked)
+  })
+
   test('L3 credentials that have expired are fetched anew, although they are still good by our slow clock', async () => {
     let issued = 0
     const expiration = new Date(Date.now() + 3_600_000)
