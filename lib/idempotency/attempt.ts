@@ -65,7 +65,9 @@ export class Attempt {
   }
 
   get checkpoints(): Checkpoints {
-    this.#checkpoints ??= new Checkpoints(this.claim, (error) => this.#judge(error))
+    if (this.#checkpoints) return this.#checkpoints
+    this.#checkpoints = new Checkpoints(this.claim, (error) => this.#judge(error))
+    if (this.#ended) this.#checkpoints.admitNoMore()
     return this.#checkpoints
   }
 
@@ -120,6 +122,7 @@ export class Attempt {
 
   #endBy<T>(work: () => Promise<T>): Promise<T> {
     this.#ended = true
+    this.#checkpoints?.admitNoMore()
     return this.#onEnd ? work().finally(() => this.#tellEnd()) : work()
   }
 
@@ -167,6 +170,7 @@ export class Attempt {
         return transacted.value
       }
       this.isUncommitted = ending === 'unknown'
+      if (this.isUncommitted && !isFailure) this.#checkpoints?.leave()
       // The function's word counts: it may have caught the failure of its transaction, and says so.
       if (ending === 'unknown') return isFailure ? this.#sendingSteps(value) : value
     }
@@ -174,6 +178,7 @@ export class Attempt {
       await this.#abandon()
       return value
     }
+    this.#checkpoints?.callOff()
     const result = policy === 'unstorable' ? 'RESULT_NOT_SERIALIZABLE' : await this.#encoded(value)
     // Only now: the time that encoding takes is not the store's.
     const timing = this.claim.startTiming()

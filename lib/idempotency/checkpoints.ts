@@ -47,8 +47,8 @@ export class Checkpoints {
   #patienceMs: number | undefined
   #catchingUp: Promise<void> | undefined
   #isSendingLate = false
-  /** `closing`: only within a step may another begin. */
-  #state: 'open' | 'closing' | 'closed' = 'open'
+  /** `closing`: only within a step may another begin. `void`: a result makes up for those that are not stored. */
+  #state: 'open' | 'closing' | 'closed' | 'void' = 'open'
 
   constructor(claim: Claim, judge: Claim['policyFor']) {
     this.#judge = judge
@@ -92,7 +92,7 @@ export class Checkpoints {
     if (own !== undefined) return value as Awaited<T>
     // A step that is under way comes to its end, with those within it.
     const isWithin = outer.some((step) => step.startsWith(owner))
-    if (lease.isClosed || this.#state === 'closed' || (this.#state === 'closing' && !isWithin)) throw lease.endedError()
+    if (lease.isClosed || !(this.#state === 'open' || (this.#state === 'closing' && isWithin))) throw lease.endedError()
     lease.assertHeld() // after a pause, the timer that ends the lease may not have fired yet
     // An outage may pass, but a closed store would keep none of the further steps either.
     if (this.#unsent.size > 0) this.#claim.call.plan.store.admit?.('running')?.()
@@ -112,10 +112,26 @@ export class Checkpoints {
     return run
   }
 
+  /** Lets no other step begin, but within those under way. */
+  admitNoMore(): void {
+    this.#state = 'closing'
+  }
+
+  /** Lets no step begin at all: the result, which is about to be stored, would not tell of it. */
+  callOff(): void {
+    if (this.#state !== 'closed') this.#state = 'void'
+  }
+
+  /** Sends what is unsent, and waits for nothing: the caller's open transaction locks the record, and may yet be rolled back. */
+  leave(): void {
+    this.#state = 'closed'
+    this.#sendLate()
+  }
+
   /** Lets no other step begin, waits for those under way, and sends what is unsent. `false`: another attempt might repeat one. */
   async settle(): Promise<boolean> {
     const { timer } = this.#claim.call.plan.store.runtime
-    this.#state = 'closing'
+    this.admitNoMore()
     // A set's iterator also comes to the steps that begin within these meanwhile.
     for (const step of this.#underWay) await keepingAlive(Promise.race([this.#claim.over, step]), timer)
     this.#state = 'closed'

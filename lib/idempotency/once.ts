@@ -128,7 +128,7 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
     key = onceKey(plan.operation, parts)
     if (plan.scope) key = onceKey(plan.operation, { ...parts, scope: plan.scope(args) })
     const fingerprint = plan.fingerprint && fingerprintOf(plan.fingerprint(args), plan.fingerprintVersion)
-    const label = plan.label?.(args) ?? context?.awsRequestId
+    const label = plan.label?.(args) ?? (typeof context?.awsRequestId === 'string' ? context.awsRequestId : undefined)
     const traceparent = plan.traceparent?.()
     const limit = TimeLimit.ofInvocation(context, startedAt)
     return {

@@ -213,11 +213,11 @@ const NAMES: { readonly [name in keyof Required<IdempotencyOptions>]: true } = {
 }
 
 function operationOf(operation: unknown): string {
-  if (typeof operation !== 'string' || ['', 'undefined'].includes(operation) || operation.length > MAX_OPERATION_CHARS) {
+  if (typeof operation !== 'string' || operation === '' || operation.length > MAX_OPERATION_CHARS) {
     throw configInvalid('operation', `is required: a name of 1 to ${MAX_OPERATION_CHARS} characters that never changes.`)
   }
-  if (!operation.isWellFormed() || operation.includes('[object '))
-    throw configInvalid('operation', 'must be valid Unicode text, without "[object ".')
+  if (!operation.isWellFormed() || operation === 'undefined' || operation.includes('[object '))
+    throw configInvalid('operation', 'must be valid Unicode text, not "undefined", and without "[object ".')
   return operation
 }
 

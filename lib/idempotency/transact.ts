@@ -117,7 +117,9 @@ export async function awaitSteps(claim: Claim, within: Within, settled: Promise<
   }
 }
 
-/** For a function that has returned, and may have swallowed the failure of COMMIT. One short look: its transaction may be around the call. */
-export async function isRolledBack({ lease }: Claim, within: Within): Promise<boolean> {
-  return typeof (await lease.fromOrigin(() => within.ending({ timeoutMs: OPEN_MS }).catch(() => undefined))) === 'object'
+/** For a function that has returned, and may have swallowed the failure of COMMIT. It asks briefly: its transaction may be around the call. */
+export async function isRolledBack(claim: Claim, within: Within): Promise<boolean> {
+  const timing = { ...claim.startTiming(), patienceMs: OPEN_MS }
+  const ending = claim.sendUntilAnswered(timing, () => within.ending({ timeoutMs: OPEN_MS }))
+  return typeof (await ending.catch(() => undefined)) === 'object'
 }

@@ -77,3 +77,10 @@ test('reconcile ends no hold with a list of look-ups of which one fails', async 
   }
   expect(answers.slice(1)).toEqual(['Error: away', ['found']])
 })
+
+test('a request id that is no text is no label: some stores could not write it', async () => {
+  const onEvent = vi.fn()
+  const context = { awsRequestId: 7 as never, getRemainingTimeInMillis: () => 60_000 }
+  await withIdempotency({ ...once('pay'), key: 1, context, onEvent }, () => 1)
+  expect(onEvent).toHaveBeenLastCalledWith(expect.objectContaining({ event: 'completed', label: undefined }))
+})

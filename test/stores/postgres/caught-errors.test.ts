@@ -5,6 +5,7 @@ import { fetchIdempotency } from 'alonce/http'
 import { postgresStore, postgresTable } from 'alonce/postgres'
 import pg from 'pg'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { onceKey } from '../../../lib/idempotency/key.ts'
 import { serverMissing, serverUrl } from '../../support/servers.ts'
 
 /** A store whose line can be cut, and a connection with an open transaction. */
@@ -114,3 +115,50 @@ test.skipIf(serverMissing('postgres')).each(['COMMIT', 'ROLLBACK'])(
     expect(charge).toHaveBeenCalledOnce()
   },
 )
+
+describe.skipIf(serverMissing('postgres'))('steps beside a transaction, when the function has returned', () => {
+  test('I34 one that an outage has missed is sent on while the transaction is open: that may be rolled back', async () => {
+    const { within, line, options } = await setUp()
+    const missed = vi.fn(() => {
+      line.failures = Number.POSITIVE_INFINITY
+    })
+    await withIdempotency({ ...options, key: 'p1', leaseMs: 4000, onEvent: () => undefined }, async (operation) => {
+      await operation.checkpoint('charge', missed)
+      return operation.complete('paid', { within })
+    })
+    await within.query('ROLLBACK')
+    line.failures = 0
+    await expect.poll(() => options.store.read(onceKey('pay', { key: 'p1' }))).toHaveProperty('checkpoints.charge')
+  })
+
+  test('I34 no new one begins while the database is asked about the commit', async () => {
+    const { within, options } = await setUp()
+    const charge = vi.fn()
+    await withIdempotency({ ...options, key: 'p1' }, async ({ checkpoint, complete }) => {
+      void checkpoint('reserve', () => new Promise(() => undefined))
+      await complete('cancelled', { within })
+      await within.query('COMMIT')
+      setImmediate(() => checkpoint('charge', charge).catch(String))
+    })
+    expect(charge).not.toHaveBeenCalled()
+  })
+
+  test('I34 one under way is awaited after a rollback, though the first question meets a dead connection', async () => {
+    const { within, line, options } = await setUp()
+    let wasAborted: boolean | undefined
+    const call = withIdempotency({ ...options, key: 'p1' }, async ({ checkpoint, complete, signal }) => {
+      const failed = Promise.withResolvers<void>()
+      checkpoint('fee', async () => {
+        await failed.promise
+        await expect.poll(() => line.failures).toBeLessThan(0)
+        wasAborted = signal.aborted
+      }).catch(String)
+      await complete('paid', { within })
+      await within.query('ROLLBACK')
+      line.failures = 1
+      failed.resolve()
+    })
+    await expect(call).rejects.toMatchObject({ code: 'TRANSACTION_REFUSED' })
+    expect(wasAborted).toBe(false)
+  })
+})
