@@ -38,6 +38,7 @@ describe('options are checked when the handler is made', () => {
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: 500 as never })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: (status) => ({ 200: true })[status] as boolean })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: ((response: Response) => response.ok) as never })],
+    ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: (({ status }: Response) => status !== 503) as never })],
     ['methods', () => httpIdempotency(fine, { ...valid, methods: [] })],
     ['methods', () => httpIdempotency(fine, { ...valid, methods: ['*'] })],
     ['methods', () => httpIdempotency(fine, { ...valid, methods: ['ANY'] })],
@@ -98,6 +99,55 @@ test('a body that is a stream of texts is stored: servers send it, though fetch 
   await handler(post())
   expect(await (await handler(post())).text()).toBe('paid 5 €')
 })
+
+test.each([(status: number) => status < 600, (status: number) => !status.toString().startsWith('6')])(
+  'a storeWhen that is true of every status is taken: %s',
+  (storeWhen) => expect(() => fetchIdempotency(() => new Response(), { ...options(), storeWhen })).not.toThrow(),
+)
+
+test('a stream that fills one buffer again and again is stored as it was sent', async () => {
+  async function* reusing() {
+    const buffer = Buffer.alloc(1)
+    for (const letter of 'ABC') yield await setImmediate().then(() => buffer.fill(letter))
+  }
+  const handler = fetchIdempotency(async () => new Response(ReadableStream.from(reusing())), options())
+  await handler(post())
+  expect(await (await handler(post())).text()).toBe('ABC')
+})
+
+test('a response that is its own clone, as that of @whatwg-node/fetch, keeps its body for the first caller', async () => {
+  const response = new Response('paid')
+  const read = response.arrayBuffer.bind(response)
+  let bytes: Promise<ArrayBuffer> | undefined
+  const arrayBuffer = () => (bytes ??= read())
+  Object.defineProperties(response, {
+    clone: { value: () => response },
+    arrayBuffer: { value: arrayBuffer },
+    bodyUsed: { value: false },
+  })
+  await fetchIdempotency(async () => response, options())(post())
+  expect(Buffer.from(await response.arrayBuffer()).toString()).toBe('paid')
+})
+
+test.each([
+  ['with a key does not hear', { 'idempotency-key': 'k' }, 200],
+  ['without one hears', {}, 499],
+])(
+  'the handler of a request %s that its client hangs up: routers then give up, while the charge goes on',
+  async (_, headers, status) => {
+    const client = new AbortController()
+    const request = new Request('http://shop/pay', { method: 'POST', headers, signal: client.signal })
+    const router = (given: Request): Response => {
+      expect(given).toBe(request)
+      client.abort()
+      return new Response(null, { status: given.signal.aborted ? 499 : 200 })
+    }
+    const response = await fetchIdempotency(router, { ...options(), onMissingKey: 'run-unprotected', onEvent: () => undefined })(
+      request,
+    )
+    expect([response.status, request.signal.aborted]).toEqual([status, true])
+  },
+)
 
 describe('Lambda', () => {
   // The last three are of a mapping template, or of a parser that drops the path: all paths would read alike.
@@ -803,7 +853,8 @@ test('a handler within streamifyResponse is refused before it runs', async () =>
 })
 
 test.each([
-  ['the client’s signal, the hang-up is a failure', ({ signal }: Request) => signal, 2],
+  ['the request’s signal, the handler outlives its client', ({ signal }: Request) => signal, 1],
+  ['a copy’s signal, the hang-up is a failure', (request: Request) => new Request(request).signal, 2],
   ['the operation’s signal, the handler outlives its client', () => currentOperation().signal, 1],
 ])('docs/guides/http.md: with %s', async (_, signalOf, expected) => {
   const client = new AbortController()

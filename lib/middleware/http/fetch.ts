@@ -11,7 +11,7 @@ import { asked, type HttpRequest, parsedQuery } from './request.ts'
  * and whatever else speaks it. Further arguments of the handler, and `this`, go through.
  *
  * Bodies are read whole, to compare and to store them: put a limit on requests in front of it. A response that streams events
- * (`text/event-stream`) is refused.
+ * (`text/event-stream`) is refused. While the handler of a request with a key runs, `request.signal` does not abort.
  *
  * @throws AlonceError `CONFIG_INVALID` at once
  *
@@ -37,7 +37,28 @@ export function fetchIdempotency<A extends unknown[]>(
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
     // All payments would look alike.
     if (isCompared && isEmptied(seen.request)) throw wasRead('Let no parser run before it, such as express.json().')
-    return exchange(settings, { asked: seen, context, around, answers, run })
+    return exchange(settings, {
+      asked: seen,
+      context,
+      around,
+      answers,
+      run: seen.key.is === 'given' ? () => outlivingClient(request, run) : run,
+    })
+  }
+}
+
+/**
+ * Routers give up when `request.signal` aborts, and the retry would charge beside the charge that goes on. The request is not copied:
+ * frameworks know it by its class, its members and its identity.
+ */
+async function outlivingClient(request: Request, run: () => Promise<Response>): Promise<Response> {
+  const own = Reflect.getOwnPropertyDescriptor(request, 'signal')
+  Reflect.defineProperty(request, 'signal', { value: new AbortController().signal, configurable: true, writable: true })
+  try {
+    return await run()
+  } finally {
+    if (own) Reflect.defineProperty(request, 'signal', own)
+    else Reflect.deleteProperty(request, 'signal')
   }
 }
 
@@ -78,10 +99,10 @@ async function bodyOf(original: Request | Response): Promise<Uint8Array> {
   const clone = original.clone()
   if (original.body) clones.set(original.body, clone)
   // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
-  if (original.url || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
+  if (original.url || clone === original || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
   // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it.
   const chunks: Uint8Array[] = []
-  for await (const chunk of clone.body) chunks.push(typeof chunk === 'string' ? Buffer.from(chunk) : chunk)
+  for await (const chunk of clone.body) chunks.push(Buffer.from(chunk))
   return Buffer.concat(chunks)
 }
 

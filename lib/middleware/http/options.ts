@@ -144,6 +144,13 @@ const NEVER_STORED = ['set-cookie', 'transfer-encoding', 'connection', 'keep-ali
 const PASSING: ReadonlySet<number> = new Set([401, 403, 407, 408, 409, 423, 425, 429, 499])
 const isFinal = (statusCode: number): boolean => statusCode < 500 && !PASSING.has(statusCode)
 
+/** Whether it reads a member that no number has. */
+function readsResponse(storeWhen: (statusCode: number) => boolean): boolean {
+  const read: (string | symbol)[] = []
+  readable(() => unrejected(storeWhen(new Proxy({}, { get: (_, name) => void read.push(name) }) as number)))
+  return read.some((name) => typeof name === 'string' && !(name in Number.prototype) && name !== 'toJSON')
+}
+
 /** The handler has run when this is asked: a judge that throws must not make it run again. */
 function judge(given: HttpIdempotencyOptions<unknown>['storeWhen']): (statusCode: number) => boolean {
   if (!given) return isFinal
@@ -151,6 +158,8 @@ function judge(given: HttpIdempotencyOptions<unknown>['storeWhen']): (statusCode
   // Elsewhere it is a function of the result. Such a one refuses every number, and each repetition would run.
   if (answers.every((answer) => answer && !answer.stores))
     throw configInvalid('storeWhen', 'stores no response at all. It gets the status, a number: (status) => status < 400.')
+  if (answers.every((answer) => answer?.stores) && readsResponse(given))
+    throw configInvalid('storeWhen', 'would store every failure. It gets the status, a number: (status) => status < 400.')
   if (answers.some((answer) => answer && answer.stores === undefined))
     throw configInvalid(
       'storeWhen',
