@@ -1,13 +1,23 @@
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import type { Hello } from '../raft/group/peers.ts'
+import { codeOf } from '../raft/log/fail-stop.ts'
 import type { Shortage } from '../raft/log/failure.ts'
 
 /** What an operator is told when something is wrong: what it is, and what to do. */
 
-const codeOf = (error: unknown): string => String((error as { readonly code?: unknown } | undefined)?.code)
+/** These may pass. After a wrong option, systemd does not start the server again. */
+const SHORTAGE = /^E(NFILE|MFILE|NOMEM)$/
+
+const short = (cause: unknown): AlonceError =>
+  new AlonceError(
+    'STORE_UNAVAILABLE',
+    `Too many open files, or too little memory (${codeOf(cause)}). Raise the limit, and start again.`,
+    { cause },
+  )
 
 export function listenError(address: string, cause: unknown): AlonceError {
-  const code = codeOf(cause)
+  const code = String(codeOf(cause))
+  if (SHORTAGE.test(code)) return short(cause)
   if (code !== 'EADDRINUSE') return configInvalid('listen', `is ${address}, where this process can't listen (${code}).`)
   const message = `${address} is taken. If a server runs there already, alonce status shows it. Otherwise choose another port with "listen".`
   return new AlonceError('STORE_UNAVAILABLE', message, { cause })
@@ -15,11 +25,12 @@ export function listenError(address: string, cause: unknown): AlonceError {
 
 export function folderError(data: string, cause: unknown): AlonceError {
   if (isAlonceError(cause)) return cause
-  const code = codeOf(cause)
+  const code = String(codeOf(cause))
+  if (SHORTAGE.test(code)) return short(cause)
   const unavailable = (message: string): AlonceError => new AlonceError('STORE_UNAVAILABLE', message, { cause })
   if (code === 'LOG_IN_USE')
     return unavailable(`Another server is running with ${data}. Stop it, or choose another folder with "data".`)
-  if (code === 'LOG_FULL' || code === 'ENOSPC')
+  if (code === 'LOG_FULL' || code === 'ENOSPC' || code === 'EDQUOT')
     return unavailable(`No room in ${data}. Make room, and run the same command again.`)
   if (code === 'EIO') return unavailable(`The disk of ${data} failed (EIO). Check the disk, and start again.`)
   if (/^E[A-Z]+$/.test(code))

@@ -61,7 +61,7 @@ export function failStop(disk: Disk): Disk {
 }
 
 /** The operating system's code of a failure: `EIO`, `ENOSPC`, … */
-function codeOf(error: unknown): string | undefined {
+export function codeOf(error: unknown): string | undefined {
   const { code, errno } = Object(error)
   // Node has no name for this one.
   if (errno === -constants.errno.EDQUOT) return 'EDQUOT'

@@ -1,0 +1,13 @@
+import { constants } from 'node:os'
+import { expect, test } from 'vitest'
+import { folderError, listenError } from '../../lib/server/mistakes.ts'
+
+// After a wrong option, systemd does not start the server again.
+test.each(['ENFILE', 'EMFILE', 'ENOMEM'])('%s at the start may pass, and is no wrong option', (code) => {
+  expect(folderError('data', { code })).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  expect(listenError('127.0.0.1:1', { code })).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+})
+
+test('a quota is a lack of room, though Node has no name for it', () => {
+  expect(folderError('data', { code: 'UNKNOWN', errno: -constants.errno.EDQUOT }).message).toContain('No room')
+})
