@@ -32,8 +32,8 @@ const BUSY_MS = 250
 /** After so many in a row the other may stand still. More would keep this process from hearing the other members of a quorum. */
 const MAX_VAIN_WAITS = 12
 
-// With `synchronous = NORMAL` a power cut could take back the last commits: a lock would be granted twice.
-const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
+// With `synchronous = NORMAL`, or on macOS without `fullfsync`, a power cut could take back the last commits: a lock would be granted twice.
+const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON;
 CREATE TABLE IF NOT EXISTS alonce (key TEXT PRIMARY KEY NOT NULL, version INTEGER NOT NULL, body TEXT NOT NULL, purge_at INTEGER);
 CREATE INDEX IF NOT EXISTS alonce_purge_at ON alonce (purge_at)`
 

@@ -317,3 +317,9 @@ test.each([
   for (const name of ['first.db', 'second.db']) anew.sqliteRows({ path: join(folder, name) }).close()
   expect(warn.mock.calls.map(([, options]) => Object(options).code)).toEqual(Array(times).fill('ALONCE_SQLITE'))
 })
+
+test('it asks for the flush that reaches the medium: on macOS, fsync leaves the data in the drive’s cache', async () => {
+  using database = new DatabaseSync(':memory:')
+  await new FileRows(database).load('k')
+  expect(database.prepare('PRAGMA fullfsync').get()).toEqual({ fullfsync: 1 })
+})
