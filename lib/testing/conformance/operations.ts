@@ -252,7 +252,8 @@ export const operationDetailCases: readonly Case[] = [
       title: `a result of ${bytes} bytes is replayed whole`,
       run: async (t) => {
         if (bytes > t.a.store.capabilities.maxResultBytes) return // what is larger is the codec's to refuse
-        await replays(t, { form: 'value', codec: 'raw', body: Uint8Array.from({ length: bytes }, (_, at) => (at * 31) % 251) })
+        const pattern = Uint8Array.from({ length: 251 }, (_, at) => (at * 31) % 251)
+        await replays(t, { form: 'value', codec: 'raw', body: new Uint8Array(Buffer.alloc(bytes, pattern)) })
       },
     }),
   ),
