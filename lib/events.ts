@@ -91,7 +91,7 @@ function quietly(action: () => unknown): void {
 function outliveLog(): void {
   // Beside others too: that of a pipe, which each worker thread has, throws the error again.
   // `Boolean` does nothing, and is the same listener in all copies of this package.
-  process.stderr.off('error', Boolean).on('error', Boolean)
+  quietly(() => process.stderr.off('error', Boolean).on('error', Boolean))
 }
 
 export function printWarning(fields: object): void {

@@ -111,3 +111,13 @@ test('many copies of the package share one listener of standard error: Node woul
   }
   expect(warned.mock.calls.map(String).filter((text) => text !== 'ours')).toEqual([])
 })
+
+test('I11 a warning does not throw where standard error can’t be opened: a result may be on its way', async () => {
+  const { printWarning } = await import('../lib/events.ts')
+  using warned = vi.spyOn(console, 'warn').mockReturnValue()
+  using _ = vi.spyOn(process, 'stderr', 'get').mockImplementation(() => {
+    throw new Error('open EEXIST')
+  })
+  printWarning({ alonce: 'lost' })
+  expect(warned).toHaveBeenCalledOnce()
+})
