@@ -251,15 +251,17 @@ export class Lease {
     if (isEarly(end) && !this.#isPaused) this.#isSilent = false
     this.#letGo()
     this.#end = end
-    if (end === 'expired') this.#reportLoss(end)
     this.#held.onEnd?.()
     if (!this.#isSilent) this.#controller?.abort(this.endedError())
+    // Last: a log may block the process, and what the signal stops must not go on meanwhile.
+    if (end === 'expired') this.#reportLoss(end)
   }
 
   /** The store has refused its owner, whatever had ended the lease before. */
   lose(reason: 'lost' | 'uncertain'): LeaseEndedError {
-    if (this.#end !== 'lost') this.#reportLoss(reason)
+    const isNews = this.#end !== 'lost'
     this.finish(reason)
+    if (isNews) this.#reportLoss(reason)
     return this.endedError()
   }
 
