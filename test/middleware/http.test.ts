@@ -149,6 +149,55 @@ test.each([
   },
 )
 
+describe('the signal that a handler gets in place of its client’s', () => {
+  function serve(handler: (request: Request, client: AbortController) => Response | Promise<Response>) {
+    const [world, client] = [new World(), new AbortController()]
+    const pay = fetchIdempotency(handler, { ...options(), store: memoryStore({ runtime: world.client() }) })
+    return { world, client, answer: pay(new Request(post(), { signal: client.signal }), client) }
+  }
+
+  test.each([
+    ['AbortError', 120_000],
+    ['TimeoutError', 0],
+  ])('follows an %s after %i ms: a call that hangs would keep the key', async (name, ms) => {
+    const { world, answer } = serve(
+      ({ signal }, client) =>
+        new Promise((_, reject) => {
+          signal.addEventListener('abort', () => reject(signal.reason))
+          client.abort(new DOMException('', name))
+        }),
+    )
+    const from = world.now
+    await expect(world.run(answer)).rejects.toMatchObject({ name })
+    expect(world.now - from).toBe(ms)
+  })
+
+  test.each(['before', 'after'])(
+    'follows a hang-up %s the answer once that is given, so that listeners clean up',
+    async (when) => {
+      const cleanUp = vi.fn()
+      const { client, answer } = serve(({ signal }, own) => {
+        signal.addEventListener('abort', cleanUp)
+        if (when === 'before') own.abort()
+        return new Response(null, { status: 503 })
+      })
+      await answer
+      client.abort()
+      expect(cleanUp).toHaveBeenCalledOnce()
+    },
+  )
+
+  test('stays while the body is read: a cut one would be stored', async () => {
+    async function* body(request: Request, client: AbortController) {
+      await setImmediate()
+      client.abort()
+      yield Buffer.from(request.signal.aborted ? '' : 'receipt')
+    }
+    const { answer } = serve((...given) => new Response(ReadableStream.from(body(...given))))
+    expect(await (await answer).text()).toBe('receipt')
+  })
+})
+
 describe('Lambda', () => {
   // The last three are of a mapping template, or of a parser that drops the path: all paths would read alike.
   test.each([

@@ -3,6 +3,7 @@ import { AlonceError } from '../../errors.ts'
 import { leasesAround } from '../../lease/around.ts'
 import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
+import { outlivingClient } from './hang-up.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
 import { asked, type HttpRequest, parsedQuery } from './request.ts'
 
@@ -11,7 +12,7 @@ import { asked, type HttpRequest, parsedQuery } from './request.ts'
  * and whatever else speaks it. Further arguments of the handler, and `this`, go through.
  *
  * Bodies are read whole, to compare and to store them: put a limit on requests in front of it. A response that streams events
- * (`text/event-stream`) is refused. While the handler of a request with a key runs, `request.signal` does not abort.
+ * (`text/event-stream`) is refused. Until a request with a key is answered, its `signal` tells of a hang-up two minutes late.
  *
  * @throws AlonceError `CONFIG_INVALID` at once
  *
@@ -37,28 +38,8 @@ export function fetchIdempotency<A extends unknown[]>(
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
     // All payments would look alike.
     if (isCompared && isEmptied(seen.request)) throw wasRead('Let no parser run before it, such as express.json().')
-    return exchange(settings, {
-      asked: seen,
-      context,
-      around,
-      answers,
-      run: seen.key.is === 'given' ? () => outlivingClient(request, run) : run,
-    })
-  }
-}
-
-/**
- * Routers give up when `request.signal` aborts, and the retry would charge beside the charge that goes on. The request is not copied:
- * frameworks know it by its class, its members and its identity.
- */
-async function outlivingClient(request: Request, run: () => Promise<Response>): Promise<Response> {
-  const own = Reflect.getOwnPropertyDescriptor(request, 'signal')
-  Reflect.defineProperty(request, 'signal', { value: new AbortController().signal, configurable: true, writable: true })
-  try {
-    return await run()
-  } finally {
-    if (own) Reflect.defineProperty(request, 'signal', own)
-    else Reflect.deleteProperty(request, 'signal')
+    const answer = (): Promise<Response> => exchange(settings, { asked: seen, context, around, answers, run })
+    return seen.key.is === 'given' ? outlivingClient(request, settings.plan.store.runtime.timer, answer) : answer()
   }
 }
 
@@ -100,9 +81,9 @@ async function bodyOf(original: Request | Response): Promise<Uint8Array> {
   if (original.body) clones.set(original.body, clone)
   // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
   if (original.url || clone === original || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
-  // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it.
+  // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.
   const chunks: Uint8Array[] = []
-  for await (const chunk of clone.body) chunks.push(Buffer.from(chunk))
+  for await (const chunk of clone.body) chunks.push(typeof chunk === 'string' ? Buffer.from(chunk) : Buffer.concat([chunk]))
   return Buffer.concat(chunks)
 }
 

@@ -1,0 +1,35 @@
+import type { Timer } from '../../runtime.ts'
+
+/** Longer than a charge takes. Not for ever: the hang-up may be all that ends a call that hangs. */
+const GRACE_MS = 120_000
+
+/**
+ * Routers give up when `request.signal` aborts, and the retry would charge beside the charge that goes on. So until there is an answer,
+ * another signal stands in, which follows late. The request is not copied: frameworks know it by its class, its members and its identity.
+ */
+export async function outlivingClient(request: Request, timer: Timer, answer: () => Promise<Response>): Promise<Response> {
+  const { signal } = request
+  const standIn = new AbortController()
+  let isAnswered = false
+  let cancel: (() => void) | undefined
+  const follow = (): void => {
+    if (!signal?.aborted) return
+    const abort = (): void => standIn.abort(signal.reason)
+    // A time-out is the application's own wish.
+    if (isAnswered || signal.reason?.name === 'TimeoutError') abort()
+    else cancel = timer.after(GRACE_MS, abort, 'background')
+  }
+  signal?.addEventListener('abort', follow, { once: true })
+  follow()
+  const own = Reflect.getOwnPropertyDescriptor(request, 'signal')
+  Reflect.defineProperty(request, 'signal', { value: standIn.signal, configurable: true, writable: true })
+  try {
+    return await answer()
+  } finally {
+    if (own) Reflect.defineProperty(request, 'signal', own)
+    else Reflect.deleteProperty(request, 'signal')
+    isAnswered = true
+    cancel?.()
+    follow()
+  }
+}
