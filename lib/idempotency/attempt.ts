@@ -178,7 +178,8 @@ export class Attempt {
       await this.#abandon()
       return value
     }
-    this.#checkpoints?.callOff()
+    // Otherwise it may yet end as a failure, which waits for its steps.
+    if (this.claim.call.plan.onUnstorable === 'hold') this.#checkpoints?.callOff()
     const result = policy === 'unstorable' ? 'RESULT_NOT_SERIALIZABLE' : await this.#encoded(value)
     // Only now: the time that encoding takes is not the store's.
     const timing = this.claim.startTiming()
@@ -291,6 +292,7 @@ export class Attempt {
 
   /** Never throws but for a broken invariant. */
   async #store(result: StoredResult, timing: Timing, code?: UnstorableCode): Promise<Completed> {
+    this.#checkpoints?.callOff()
     const stored = new Completion(this.claim, timing, code).store(result)
     const awaited = this.#onEnd && awaitedResultsOf(this.claim.call.plan.store).add(stored)
     const outcome = await (awaited ? stored.finally(() => awaited.delete(stored)) : stored)

@@ -120,6 +120,8 @@ export async function awaitSteps(claim: Claim, within: Within, settled: Promise<
 /** For a function that has returned, and may have swallowed the failure of COMMIT. It asks briefly: its transaction may be around the call. */
 export async function isRolledBack(claim: Claim, within: Within): Promise<boolean> {
   const timing = { ...claim.startTiming(), patienceMs: OPEN_MS }
-  const ending = claim.sendUntilAnswered(timing, () => within.ending({ timeoutMs: OPEN_MS }))
+  const ending = claim.sendUntilAnswered(timing, ({ timeoutMs = OPEN_MS }) =>
+    within.ending({ timeoutMs: Math.min(timeoutMs, OPEN_MS) }),
+  )
   return typeof (await ending.catch(() => undefined)) === 'object'
 }

@@ -33,3 +33,19 @@ test.each([
   expect(charge).not.toHaveBeenCalled()
   expect(await late).toBe('LEASE_ENDED')
 })
+
+test('I52 but a step under way comes to its end where the result can’t be stored, and the next call runs', async () => {
+  const [book, reached] = [vi.fn(), Promise.withResolvers<void>()]
+  let order: Promise<unknown> | undefined
+  const encode = async (): Promise<never> => {
+    reached.resolve()
+    await order
+    throw new Error('too large')
+  }
+  const options = { store: memoryStore(), operation: 'pay', key: 1, codec: { ...jsonCodec, id: 'slow', encode } }
+  await withIdempotency({ ...options, onUnstorable: 'retry' }, ({ checkpoint }) => {
+    order = checkpoint('order', () => reached.promise.then(() => checkpoint('book', book))).catch(String)
+    return 'accepted'
+  })
+  expect(book).toHaveBeenCalledOnce()
+})

@@ -131,6 +131,21 @@ describe.skipIf(serverMissing('postgres'))('steps beside a transaction, when the
     await expect.poll(() => options.store.read(onceKey('pay', { key: 'p1' }))).toHaveProperty('checkpoints.charge')
   })
 
+  test('I34 the question about the commit gets no more time than the invocation has', async () => {
+    const { within, options } = await setUp()
+    const transaction = options.store.within?.(within) ?? expect.unreachable()
+    const ending = vi.spyOn(transaction, 'ending')
+    Object.assign(options.store, { within: () => transaction })
+    const context = { getRemainingTimeInMillis: () => 60_000 }
+    await withIdempotency({ ...options, key: 'p1', context }, async ({ checkpoint, complete }) => {
+      void checkpoint('reserve', () => new Promise(() => undefined))
+      await complete('paid', { within })
+      const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 58_500)
+      onTestFinished(() => clock.mockRestore())
+    })
+    expect(ending.mock.calls[0]?.[0]?.timeoutMs).toBeLessThan(1500)
+  })
+
   test('I34 no new one begins while the database is asked about the commit', async () => {
     const { within, options } = await setUp()
     const charge = vi.fn()
