@@ -150,9 +150,9 @@ test.each([
 )
 
 describe('the signal that a handler gets in place of its client’s', () => {
-  function serve(handler: (request: Request, client: AbortController) => Response | Promise<Response>) {
+  function serve(handler: (request: Request, client: AbortController) => Response | Promise<Response>, timeoutMs?: number) {
     const [world, client] = [new World(), new AbortController()]
-    const pay = fetchIdempotency(handler, { ...options(), store: memoryStore({ runtime: world.client() }) })
+    const pay = fetchIdempotency(handler, { ...options(), timeoutMs, store: memoryStore({ runtime: world.client() }) })
     return { world, client, answer: pay(new Request(post(), { signal: client.signal }), client) }
   }
 
@@ -186,6 +186,20 @@ describe('the signal that a handler gets in place of its client’s', () => {
       expect(cleanUp).toHaveBeenCalledOnce()
     },
   )
+
+  test('follows a hang-up when the lease ends: the retry may charge then', async () => {
+    let given: AbortSignal | undefined
+    const hanging = ({ signal }: Request, client: AbortController): Promise<Response> => {
+      given = signal
+      client.abort()
+      return new Promise(() => undefined)
+    }
+    const { world } = serve(hanging, 10_000)
+    await world.advance(9000)
+    expect(given?.aborted).toBe(false)
+    await world.advance(1000)
+    expect(given?.aborted).toBe(true)
+  })
 
   test('stays while the body is read: a cut one would be stored', async () => {
     async function* body(request: Request, client: AbortController) {

@@ -3,7 +3,7 @@ import { AlonceError } from '../../errors.ts'
 import { leasesAround } from '../../lease/around.ts'
 import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
-import { outlivingClient } from './hang-up.ts'
+import { outlivingClient, type Run } from './hang-up.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
 import { asked, type HttpRequest, parsedQuery } from './request.ts'
 
@@ -12,7 +12,7 @@ import { asked, type HttpRequest, parsedQuery } from './request.ts'
  * and whatever else speaks it. Further arguments of the handler, and `this`, go through.
  *
  * Bodies are read whole, to compare and to store them: put a limit on requests in front of it. A response that streams events
- * (`text/event-stream`) is refused. Until a request with a key is answered, its `signal` tells of a hang-up two minutes late.
+ * (`text/event-stream`) is refused. Until a request with a key is answered, its `signal` tells of a hang-up up to two minutes late.
  *
  * @throws AlonceError `CONFIG_INVALID` at once
  *
@@ -38,8 +38,9 @@ export function fetchIdempotency<A extends unknown[]>(
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
     // All payments would look alike.
     if (isCompared && isEmptied(seen.request)) throw wasRead('Let no parser run before it, such as express.json().')
-    const answer = (): Promise<Response> => exchange(settings, { asked: seen, context, around, answers, run })
-    return seen.key.is === 'given' ? outlivingClient(request, settings.plan.store.runtime.timer, answer) : answer()
+    const answer = (run: Run): Promise<Response> => exchange(settings, { asked: seen, context, around, answers, run })
+    const { timer } = settings.plan.store.runtime
+    return seen.key.is === 'given' ? outlivingClient(request, { timer, run, answer }) : answer(run)
   }
 }
 
