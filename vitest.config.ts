@@ -40,7 +40,8 @@ export default defineConfig({
     fsModuleCache: true,
     // Node strips types with WebAssembly. When one thread has done so and the next one does, V8 13.6 may free a wrapper twice
     // (`WasmImportWrapperCache::Free`), and the process dies. The built package has no types to strip.
-    execArgv: ['--no-wasm-code-gc', ...FEWER_COLLECTIONS],
+    // Optimizing PGlite takes longer than its tests run.
+    execArgv: ['--no-wasm-code-gc', '--liftoff-only', ...FEWER_COLLECTIONS],
     projects: [
       { test: { name: 'alone', include: ['test/**/*.test.ts'], exclude: [...defaultExclude, ...Object.values(SHARING).flat()] } },
       ...Object.entries(SHARING).map(([name, include]) => ({
@@ -51,8 +52,8 @@ export default defineConfig({
     testTimeout: TIMEOUT_MS,
     hookTimeout: TIMEOUT_MS,
     expect: { poll: { timeout: PATIENCE_MS } },
-    // On two cores a third worker pays: many tests wait for processes and leases.
-    maxWorkers: 3,
+    // On two cores two more workers pay: many tests wait for processes and leases.
+    maxWorkers: 4,
     sequence: { sequencer: LongFirst },
     // Those that run at once wait for leases, not for the processor.
     maxConcurrency: 10,
