@@ -19,6 +19,9 @@ const SHARING = {
   ],
 }
 
+/** Tests in virtual time hardly wait, and each further process would compile the same code again. They run last. */
+const COMPUTING = { maxWorkers: 3, sequence: { groupOrder: 1 } }
+
 /** All cores are busy, so the collector gains nothing by threads. */
 const FEWER_COLLECTIONS = ['--single-threaded-gc', '--min-semi-space-size=32', '--initial-old-space-size=512']
 
@@ -45,7 +48,7 @@ export default defineConfig({
     projects: [
       { test: { name: 'alone', include: ['test/**/*.test.ts'], exclude: [...defaultExclude, ...Object.values(SHARING).flat()] } },
       ...Object.entries(SHARING).map(([name, include]) => ({
-        test: { name, include, isolate: false, setupFiles: 'test/support/afresh.ts' },
+        test: { name, include, isolate: false, setupFiles: 'test/support/afresh.ts', ...(name === 'worlds' && COMPUTING) },
       })),
     ],
     tags: [{ name: 'slow', description: 'Left out by `npm test`, which has ten minutes. `npm run test:all` runs them.' }],

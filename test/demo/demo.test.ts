@@ -19,7 +19,7 @@ test('functions/payments with faults: no double charges, and status 0', async ()
   for (const word of ['KILLED', 'FROZEN', 'RESUMED', 'took-over']) expect(stdout).toContain(word)
 })
 
-test('The same code without Alonce and with the same faults: double charges, and status 1', async () => {
+test('The same code without Alonce and with the same faults: double charges, and status 1', { tags: 'slow' }, async () => {
   const { status, stdout, lastLine } = await demo('--unprotected', ...SMALL)
   expect(lastLine).toMatch(/^double charges: [1-9]\d*$/)
   expect(status).toBe(1)

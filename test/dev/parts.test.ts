@@ -155,7 +155,9 @@ describe('a function that can be reloaded', () => {
   const lines: Line[] = []
   beforeAll(() => void runtimeClient())
 
-  test('runs the new code after a change, keeps the old code if the new one does not compile, and recovers if it does not start', async () => {
+  test('runs the new code after a change, keeps the old code if the new one does not compile, and recovers if it does not start', {
+    tags: 'slow',
+  }, async () => {
     const entry = join(folder, 'index.ts')
     const write = (body: string): void => writeFileSync(entry, `export const handler = async () => { ${body} }`)
     write(`console.log('hello'); return 1`)

@@ -257,7 +257,7 @@ describe('the rules of cdk-nag', () => {
     expect(findings()).toEqual([])
   })
 
-  test('each acknowledgement has a finding and a reason', () => {
+  test('each acknowledgement has a finding and a reason', { tags: 'slow' }, () => {
     const acknowledged: { readonly id: string; readonly reason?: string }[] = []
     vi.spyOn(Validations.prototype, 'acknowledge').mockImplementation((...rules) => void acknowledged.push(...rules))
     const found = new Set(findings().map((finding) => finding.split(' ')[0] ?? ''))

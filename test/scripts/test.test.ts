@@ -29,7 +29,7 @@ describe.skipIf(dynamodbMissing)('npm test', () => {
     expect(status).toBe(0)
   })
 
-  test.each(['SIGINT', 'SIGKILL'] as const)('O13 leaves no process behind after %s', async (signal) => {
+  test.each(['SIGINT', 'SIGKILL'] as const)('O13 leaves no process behind after %s', { tags: 'slow' }, async (signal) => {
     const child = start('test/integration/processes.test.ts', '-t', 'contenders')
     // Test, vitest, DynamoDB Local, a worker, and at least two processes that the worker has started.
     await expect.poll(() => descendantsOf(child.pid ?? 0).length).toBeGreaterThan(8)

@@ -12,7 +12,7 @@ const root = join(import.meta.dirname, '../..')
 const SEEDS = isLong ? 2000 : 30
 
 describe('simulated worlds', () => {
-  test('the same seed gives the same run, to the byte', async () => {
+  test('the same seed gives the same run, to the byte', { tags: 'slow' }, async () => {
     let lines = 0
     for (const seed of [3, 25, 108, 142, 160]) {
       const first = await runWorld({ seed, trace: true })

@@ -3,7 +3,7 @@ import { runInNewContext } from 'node:vm'
 import { AlonceError, type Codec, makeIdempotent, withIdempotency } from 'alonce'
 import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
-import { backends } from '../../support/backends.ts'
+import { backends, slowOnServers } from '../../support/backends.ts'
 import { type Actor, outcome, type Stage, stage } from './stage.ts'
 
 const options = (actor: Actor) => ({ store: actor.store, operation: 'charge', key: 'p1', onEvent: actor.onEvent }) as const
@@ -223,7 +223,7 @@ describe.each(backends)('results on $name', (backend) => {
     expect(runs).toBe(1)
   })
 
-  test('I26 an answer of 5.9 MB as JSON is stored and replayed', async () => {
+  test('I26 an answer of 5.9 MB as JSON is stored and replayed', slowOnServers(backend), async () => {
     const s = await stage(backend)
     const body = randomBytes(4_425_000).toString('base64')
     const { second, runs } = await twice(s, () => ({ statusCode: 200, body }), inInvocation)
@@ -234,7 +234,7 @@ describe.each(backends)('results on $name', (backend) => {
   test.each([
     ['hold', 1],
     ['retry', 2],
-  ] as const)('I26 what is larger follows the policy: %s', async (onUnstorable, expectedRuns) => {
+  ] as const)('I26 what is larger follows the policy: %s', slowOnServers(backend), async (onUnstorable, expectedRuns) => {
     const s = await stage(backend)
     const bytes = randomBytes(6 * 1024 * 1024 + 1)
     const { first, second, runs } = await twice(s, () => bytes, { ...inInvocation, codec: bytesCodec, onUnstorable })

@@ -77,7 +77,7 @@ describe('V5 leases on databases whose clocks are ten seconds apart', () => {
     expect(await overlapsOf(100, 10_000)).toBe(0)
   })
 
-  test('the control: they would if any one clock were taken for the time', async () => {
+  test('the control: they would if any one clock were taken for the time', { tags: 'slow' }, async () => {
     const anyClock: Join = (rows, random) => {
       const pick = async <A extends Awaited<ReturnType<typeof rows.load>>>(answer: Promise<A>): Promise<A> => {
         const { now, ...rest } = await answer
