@@ -5,11 +5,12 @@ import { jsonCodec } from '../../lib/idempotency/result-encoding.ts'
 
 // As the loser of a race with a time-out would: the customer is charged, and the result says "cancelled".
 test.each([
-  ['encoded', 'by itself'],
-  ['encoded', 'within another'],
-  ['uploaded', 'by itself'],
-  ['uploaded', 'within another'],
-])('I52 no step begins while the result is %s: %s', async (moment, where) => {
+  ['encoded', 'by itself', 'hold'],
+  ['encoded', 'within another', 'hold'],
+  ['uploaded', 'by itself', 'hold'],
+  ['uploaded', 'within another', 'hold'],
+  ['uploaded', 'within another', 'retry'],
+] as const)('I52 no step begins while the result is %s: %s, under %s', async (moment, where, onUnstorable) => {
   const [store, charge, reached] = [memoryStore(), vi.fn(), Promise.withResolvers<void>()]
   let late: Promise<unknown> | undefined
   const pass = async (passed: string): Promise<void> => {
@@ -25,7 +26,7 @@ test.each([
     return execute(command, options)
   })
   const codec = { ...jsonCodec, id: 'slow', encode: (value: unknown) => pass('encoded').then(() => jsonCodec.encode(value)) }
-  await withIdempotency({ store, operation: 'pay', key: 1, codec }, ({ checkpoint }: Operation) => {
+  await withIdempotency({ store, operation: 'pay', key: 1, codec, onUnstorable }, ({ checkpoint }: Operation) => {
     const work = () => reached.promise.then(() => checkpoint('charge', charge))
     late = (where === 'by itself' ? work() : checkpoint('order', work)).catch(({ code }) => code)
     return 'cancelled'
