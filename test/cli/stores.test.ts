@@ -253,39 +253,43 @@ describe('doctor finds what is wrong', () => {
     return Object.fromEntries(findings.filter(({ severity }) => severity !== 'ok').map((finding) => [finding.check, finding]))
   }
 
-  test.skipIf(serverMissing('postgres'))('PostgreSQL: no table, old records, idle transactions that hold some', async () => {
-    const url = STORES.postgres.url()
-    expect(await wrongWith(url)).toMatchObject({ 'postgres.table': { severity: 'error', remedy: 'Run: alonce table create' } })
-    await type({}, 'table', 'create', '--store', url)
-    const table = new URL(url).searchParams.get('table')
-    const client = new pg.Client({ connectionString: serverUrl('postgres'), application_name: 'forgetful' })
-    await client.connect()
-    onTestFinished(() => client.end())
-    await client.query(`INSERT INTO ${table} SELECT n, 1, '{}', now() - interval '2 days' FROM generate_series(1, 10001) n`)
-    // A client that has vanished within a request: its session is "active".
-    const halfway = new pg.Client({ connectionString: serverUrl('postgres'), application_name: 'halfway' })
-    await halfway.connect()
-    await halfway.query(`BEGIN; SELECT FROM ${table} WHERE key = '2' FOR UPDATE`)
-    halfway.connection.parse({ name: '', text: 'SELECT 1', types: [] }, false)
-    halfway.connection.flush()
-    await once(halfway.connection.removeAllListeners('parseComplete'), 'parseComplete')
-    await client.query('BEGIN')
-    await client.query(`SELECT FROM ${table} WHERE key = '1' FOR UPDATE`)
-    await until(async () => JSON.stringify(await wrongWith(url)).includes('(forgetful)'))
-    expect(await wrongWith(url)).toMatchObject({
-      'postgres.old-rows': { severity: 'warning', remedy: 'Run: alonce purge' },
-      'postgres.idle-transactions': { severity: 'warning', found: expect.stringContaining('(halfway)') },
-    })
-    await halfway.end()
-    await client.query('ROLLBACK')
-    expect((await type({}, 'purge', '--store', url)).out).toBe('Deleted 10001 old records.\n')
-    expect(Object.keys(await wrongWith(url))).toEqual(['postgres.durability'])
-    await client.query(`ALTER TABLE ${table} DROP COLUMN key, ADD COLUMN key text`)
-    await client.query(String((await wrongWith(url))['postgres.table']?.remedy))
-    expect(await wrongWith(url)).not.toHaveProperty(['postgres.table'])
-    await client.query(`ALTER TABLE ${table} SET UNLOGGED`)
-    expect(await wrongWith(url)).toMatchObject({ 'postgres.table': { severity: 'error' } })
-  })
+  test.skipIf(serverMissing('postgres'))(
+    'PostgreSQL: no table, old records, idle transactions that hold some',
+    { tags: 'slow' },
+    async () => {
+      const url = STORES.postgres.url()
+      expect(await wrongWith(url)).toMatchObject({ 'postgres.table': { severity: 'error', remedy: 'Run: alonce table create' } })
+      await type({}, 'table', 'create', '--store', url)
+      const table = new URL(url).searchParams.get('table')
+      const client = new pg.Client({ connectionString: serverUrl('postgres'), application_name: 'forgetful' })
+      await client.connect()
+      onTestFinished(() => client.end())
+      await client.query(`INSERT INTO ${table} SELECT n, 1, '{}', now() - interval '2 days' FROM generate_series(1, 10001) n`)
+      // A client that has vanished within a request: its session is "active".
+      const halfway = new pg.Client({ connectionString: serverUrl('postgres'), application_name: 'halfway' })
+      await halfway.connect()
+      await halfway.query(`BEGIN; SELECT FROM ${table} WHERE key = '2' FOR UPDATE`)
+      halfway.connection.parse({ name: '', text: 'SELECT 1', types: [] }, false)
+      halfway.connection.flush()
+      await once(halfway.connection.removeAllListeners('parseComplete'), 'parseComplete')
+      await client.query('BEGIN')
+      await client.query(`SELECT FROM ${table} WHERE key = '1' FOR UPDATE`)
+      await until(async () => JSON.stringify(await wrongWith(url)).includes('(forgetful)'))
+      expect(await wrongWith(url)).toMatchObject({
+        'postgres.old-rows': { severity: 'warning', remedy: 'Run: alonce purge' },
+        'postgres.idle-transactions': { severity: 'warning', found: expect.stringContaining('(halfway)') },
+      })
+      await halfway.end()
+      await client.query('ROLLBACK')
+      expect((await type({}, 'purge', '--store', url)).out).toBe('Deleted 10001 old records.\n')
+      expect(Object.keys(await wrongWith(url))).toEqual(['postgres.durability'])
+      await client.query(`ALTER TABLE ${table} DROP COLUMN key, ADD COLUMN key text`)
+      await client.query(String((await wrongWith(url))['postgres.table']?.remedy))
+      expect(await wrongWith(url)).not.toHaveProperty(['postgres.table'])
+      await client.query(`ALTER TABLE ${table} SET UNLOGGED`)
+      expect(await wrongWith(url)).toMatchObject({ 'postgres.table': { severity: 'error' } })
+    },
+  )
 
   test.skipIf(serverMissing('postgres'))('PostgreSQL: a replica, also with the role of an application', async () => {
     const server = await startPostgres()

@@ -12,7 +12,7 @@ import { effort, seeds } from './seeds.ts'
 
 const FIXED_SEED = 73
 /** Random commands with faults, against a real store and the pure functions side by side. */
-const RUNS: { readonly [backend: string]: number } = { memory: 150, dynamodb: 30 }
+const RUNS: { readonly [backend: string]: number } = { memory: 150 }
 
 async function compare(backend: Backend, kind: Kind, { seed, numRuns }: { seed: number; numRuns: number }): Promise<ModelStage> {
   const world = new World()

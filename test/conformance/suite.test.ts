@@ -9,7 +9,7 @@ import type { Store } from '../../lib/stores/store.ts'
 import { type ConformanceOptions, type StoreUnderTest, storeConformance } from '../../lib/testing/index.ts'
 import { World } from '../support/world.ts'
 
-test('the suite runs under node:test as it does under vitest', async () => {
+test('the suite runs under node:test as it does under vitest', { tags: 'slow' }, async () => {
   const file = join(import.meta.dirname, 'under-node-test.process.ts')
   const { NODE_OPTIONS: _, NODE_TEST_CONTEXT: __, ...env } = process.env
   const { stdout } = await promisify(execFile)(process.execPath, ['--test', '--test-reporter=tap', file], { env })

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { expect, onTestFinished, test, vi } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { AlonceError, releaseAll, type Store, withIdempotency } from '../../lib/index.ts'
 import { idempotentBatch } from '../../lib/middleware/batch/handlers.ts'
 import { sleep } from '../../lib/runtime.ts'
@@ -91,14 +91,16 @@ test.each([
   expect(completed).toHaveLength(300)
 })
 
-test.each([
+describe.each([
   [1000, 100],
   [50, 450],
-])('I11 after an outage, %i results do not go one by one to a store that answers in %i ms', async (count, ms) => {
-  const { world, pay, completed } = stage((_, wait, sinceMs) => wait(ms).then(() => sinceMs > 15_000))
-  pay('pay', count)
-  await world.advance(22_000)
-  expect(completed).toHaveLength(count)
+])('%i results, and a store that answers in %i ms', (count, ms) => {
+  test('I11 after an outage, they do not go one by one', { tags: count > 50 ? ['slow'] : [] }, async () => {
+    const { world, pay, completed } = stage((_, wait, sinceMs) => wait(ms).then(() => sinceMs > 15_000))
+    pay('pay', count)
+    await world.advance(22_000)
+    expect(completed).toHaveLength(count)
+  })
 })
 
 test('I11 a late result does not wait until its lease ends behind those for a shard that hangs', async () => {

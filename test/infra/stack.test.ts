@@ -214,7 +214,7 @@ describe('the stack', () => {
 })
 
 describe('cdk synth', () => {
-  test('gives the same files each time', () => {
+  test('gives the same files each time', { tags: 'slow' }, () => {
     const again = newAssembly()
     again.app.synth()
     const files = (folder: string) => readdirSync(folder).sort()

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
 
 const root = join(import.meta.dirname, '../..')
 
@@ -19,16 +19,21 @@ test('the search for what nobody uses has nothing to say', { tags: 'slow' }, asy
 })
 
 // In one run: each reads the types of the whole project.
-test('the linter and formatter has nothing to say, but of a planted promise that nobody waits for', async () => {
-  const folder = mkdtempSync(join(root, 'test/package/planted-'))
-  try {
-    const file = join(folder, 'floating.ts')
-    writeFileSync(file, 'export async function f(): Promise<void> {}\n\nexport function g(): void {\n  f()\n}\n')
-    const said = await complaints('biome', ['check', '--error-on-warnings', '--reporter=github', '.'])
-    expect(said.match(/^::.*/gm)).toEqual([expect.stringMatching(/noFloatingPromises.*floating\.ts/)])
-  } finally {
-    rmSync(folder, { recursive: true, force: true })
-  }
+describe.each([
+  { paths: ['lib', 'functions'], tags: [] },
+  { paths: ['.'], tags: ['slow'] },
+])('in $paths', ({ paths, tags }) => {
+  test('the linter and formatter has nothing to say, but of a planted promise that nobody waits for', { tags }, async () => {
+    const folder = mkdtempSync(join(root, 'test/package/planted-'))
+    try {
+      const file = join(folder, 'floating.ts')
+      writeFileSync(file, 'export async function f(): Promise<void> {}\n\nexport function g(): void {\n  f()\n}\n')
+      const said = await complaints('biome', ['check', '--error-on-warnings', '--reporter=github', ...paths, file])
+      expect(said.match(/^::.*/gm)).toEqual([expect.stringMatching(/noFloatingPromises.*floating\.ts/)])
+    } finally {
+      rmSync(folder, { recursive: true, force: true })
+    }
+  })
 })
 
 async function complaints(tool: string, args: readonly string[]): Promise<string> {

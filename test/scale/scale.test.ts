@@ -186,7 +186,7 @@ describe('inputs', () => {
     return join(folder, name)
   }
 
-  test('a price list of the user’s own is used', async () => {
+  test('a price list of the user’s own is used', { tags: 'slow' }, async () => {
     const mine = file('mine.json', {
       ...prices,
       asOf: '2030-01-01',

@@ -59,16 +59,18 @@ test('I11 operations that end together are all recorded, though that takes longe
   expect(await unrecorded(charged)).toEqual([])
 })
 
-test.each([100, 20, 10])('I11 under %i payments a second, a stall loses no result, and the store recovers', async (perSecond) => {
-  const { world, runtime, client, charged, pay, unrecorded } = stage(300 / perSecond)
-  for (let key = 0; key < 40 * perSecond; key++) {
-    if (key === 5 * perSecond) client.freeAtMs = world.now + 10_000
-    void pay(key, () => sleep(runtime.timer, 2000))
-    await world.advance(1000 / perSecond)
-  }
-  await world.advance(70_000)
-  expect(charged.filter((key) => key >= 30 * perSecond)).toHaveLength(10 * perSecond)
-  expect(await unrecorded(charged)).toEqual([])
+describe.each([100, 20, 10])('under %i payments a second', (perSecond) => {
+  test('I11 a stall loses no result, and the store recovers', { tags: perSecond > 20 ? ['slow'] : [] }, async () => {
+    const { world, runtime, client, charged, pay, unrecorded } = stage(300 / perSecond)
+    for (let key = 0; key < 40 * perSecond; key++) {
+      if (key === 5 * perSecond) client.freeAtMs = world.now + 10_000
+      void pay(key, () => sleep(runtime.timer, 2000))
+      await world.advance(1000 / perSecond)
+    }
+    await world.advance(70_000)
+    expect(charged.filter((key) => key >= 30 * perSecond)).toHaveLength(10 * perSecond)
+    expect(await unrecorded(charged)).toEqual([])
+  })
 })
 
 /** Ten connections, and a line whose waiters are dropped after a time, as in `pg` with `connectionTimeoutMillis`. */

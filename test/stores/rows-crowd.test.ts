@@ -53,6 +53,7 @@ test('I55 1,200 calls at once: time in line for a connection is no outage, and n
 
 test.each(['at once', 'after a write in doubt'])(
   'I55 1,500 calls that are denied %s: none takes that for an outage',
+  { tags: 'slow' },
   async (when) => {
     const world = new World()
     const runtime = world.client()

@@ -32,7 +32,7 @@ async function purgesIfEachTakes(ms: number, end = (): number => 0): Promise<num
   return purges
 }
 
-test('I11 purges keep up with the payments, but slow ones do not pile up on the server', async () => {
+test('I11 purges keep up with the payments, but slow ones do not pile up on the server', { tags: 'slow' }, async () => {
   expect(await purgesIfEachTakes(100)).toBeGreaterThan(40)
   expect(await purgesIfEachTakes(500, () => expect.fail('Query read timeout'))).toBe(1)
   expect(await purgesIfEachTakes(60_000)).toBe(1)
