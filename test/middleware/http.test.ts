@@ -149,6 +149,11 @@ test.each([
   },
 )
 
+test('the wrapper shows the parameters of its handler: Remix’s server passes no more than those', () => {
+  const handlers = [() => new Response(), (_: Request, _client: object) => new Response()]
+  expect(handlers.map((handler) => fetchIdempotency(handler, options()).length)).toEqual([1, 2])
+})
+
 describe('the signal that a handler gets in place of its client’s', () => {
   function serve(handler: (request: Request, client: AbortController) => Response | Promise<Response>, timeoutMs?: number) {
     const [world, client] = [new World(), new AbortController()]
@@ -199,6 +204,28 @@ describe('the signal that a handler gets in place of its client’s', () => {
     expect(given?.aborted).toBe(false)
     await world.advance(1000)
     expect(given?.aborted).toBe(true)
+  })
+
+  test('has its two minutes though the client hung up long ago, while the request waited for another', async () => {
+    const world = new World()
+    const runtime = world.client()
+    const signals: AbortSignal[] = []
+    const failing = async ({ signal }: Request): Promise<Response> => {
+      signals.push(signal)
+      await sleep(runtime.timer, 150_000)
+      return new Response(null, { status: 503 })
+    }
+    const pay = fetchIdempotency(failing, { ...options(), waitMs: 180_000, store: memoryStore({ runtime }) })
+    const client = new AbortController()
+    for (const request of [post(), new Request(post(), { signal: client.signal })]) {
+      void pay(request)
+      await world.advance(1000)
+    }
+    client.abort()
+    await world.advance(260_000)
+    expect(signals[1]?.aborted).toBe(false)
+    await world.advance(20_000)
+    expect(signals[1]?.aborted).toBe(true)
   })
 
   test('stays while the body is read: a cut one would be stored', async () => {

@@ -1,4 +1,4 @@
-import { checkOnce, readable } from '../../check.ts'
+import { arityOf, checkOnce, readable } from '../../check.ts'
 import { AlonceError } from '../../errors.ts'
 import { leasesAround } from '../../lease/around.ts'
 import { findContext } from '../../lease/invocation.ts'
@@ -27,7 +27,7 @@ export function fetchIdempotency<A extends unknown[]>(
   checkOnce(handler, 'handler')
   const settings = httpSettings(options)
   const answers = fetchAnswers(settings)
-  return async function (this: unknown, request, ...rest) {
+  async function idempotent(this: unknown, request: Request, ...rest: A): Promise<Response> {
     const run = async (): Promise<Response> => Reflect.apply(handler, this, [request, ...rest])
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const context = readable(() => findContext(rest))
@@ -42,6 +42,8 @@ export function fetchIdempotency<A extends unknown[]>(
     const { timer } = settings.plan.store.runtime
     return seen.key.is === 'given' ? outlivingClient(request, { timer, run, answer }) : answer(run)
   }
+  // Some hosts pass no more arguments than a handler has parameters.
+  return Object.defineProperty(idempotent, 'length', { value: Math.max(1, arityOf(handler)) })
 }
 
 /** @throws AlonceError `CONFIG_INVALID` when somebody has read the body */

@@ -19,34 +19,44 @@ interface Serving {
  */
 export async function outlivingClient(request: Request, { timer, run, answer }: Serving): Promise<Response> {
   const { signal } = request
-  const standIn = new AbortController()
-  let hasGrace = true
-  let cancel: (() => void) | undefined
-  const follow = (): void => {
-    if (!signal?.aborted) return
-    const abort = (): void => standIn.abort(signal.reason)
-    // A time-out is the application's own wish.
-    if (!hasGrace || signal.reason?.name === 'TimeoutError') abort()
-    else cancel = timer.after(GRACE_MS, abort, 'background')
-  }
-  const endGrace = (): void => {
-    hasGrace = false
-    cancel?.()
-    follow()
-  }
-  signal?.addEventListener?.('abort', follow, { once: true })
-  follow()
   const own = Reflect.getOwnPropertyDescriptor(request, 'signal')
-  Reflect.defineProperty(request, 'signal', { value: standIn.signal, configurable: true, writable: true })
+  const graces = [standIn(request, signal, timer)]
+  const endGraces = (): void => {
+    for (const end of graces) end()
+  }
   try {
     return await answer(() => {
+      // The wait for another attempt may have used up the first.
+      if (signal?.aborted) graces.push(standIn(request, signal, timer))
       // After the lease, the retry may be at work.
-      currentOperation().signal.addEventListener('abort', endGrace)
+      currentOperation().signal.addEventListener('abort', endGraces)
       return run()
     })
   } finally {
     if (own) Reflect.defineProperty(request, 'signal', own)
     else Reflect.deleteProperty(request, 'signal')
-    endGrace()
+    endGraces()
+  }
+}
+
+/** Gives the request a signal that follows this one after the grace. Returns what ends the grace. */
+function standIn(request: Request, signal: AbortSignal | undefined, timer: Timer): () => void {
+  const late = new AbortController()
+  let hasGrace = true
+  let cancel: (() => void) | undefined
+  const follow = (): void => {
+    if (!signal?.aborted) return
+    const abort = (): void => late.abort(signal.reason)
+    // A time-out is the application's own wish.
+    if (!hasGrace || signal.reason?.name === 'TimeoutError') abort()
+    else cancel = timer.after(GRACE_MS, abort, 'background')
+  }
+  signal?.addEventListener?.('abort', follow, { once: true })
+  follow()
+  Reflect.defineProperty(request, 'signal', { value: late.signal, configurable: true, writable: true })
+  return () => {
+    hasGrace = false
+    cancel?.()
+    follow()
   }
 }
