@@ -161,21 +161,21 @@ describe('the signal that a handler gets in place of its client’s', () => {
     return { world, client, answer: pay(new Request(post(), { signal: client.signal }), client) }
   }
 
-  test.each([
-    ['AbortError', 120_000],
-    ['TimeoutError', 0],
-  ])('follows an %s after %i ms: a call that hangs would keep the key', async (name, ms) => {
-    const { world, answer } = serve(
-      ({ signal }, client) =>
-        new Promise((_, reject) => {
-          signal.addEventListener('abort', () => reject(signal.reason))
-          client.abort(new DOMException('', name))
-        }),
-    )
-    const from = world.now
-    await expect(world.run(answer)).rejects.toMatchObject({ name })
-    expect(world.now - from).toBe(ms)
-  })
+  test.each(['AbortError', 'TimeoutError'])(
+    'follows %s after two minutes: a call that hangs would keep the key',
+    async (name) => {
+      const { world, answer } = serve(
+        ({ signal }, client) =>
+          new Promise((_, reject) => {
+            signal.addEventListener('abort', () => reject(signal.reason))
+            client.abort(new DOMException('', name))
+          }),
+      )
+      const from = world.now
+      await expect(world.run(answer)).rejects.toMatchObject({ name })
+      expect(world.now - from).toBe(120_000)
+    },
+  )
 
   test.each(['before', 'after'])(
     'follows a hang-up %s the answer once that is given, so that listeners clean up',
@@ -192,7 +192,7 @@ describe('the signal that a handler gets in place of its client’s', () => {
     },
   )
 
-  test('follows a hang-up when the lease ends: the retry may charge then', async () => {
+  test('follows a hang-up when the lease ends, and the retry may charge; not at timeoutMs, when a result would still be stored', async () => {
     let given: AbortSignal | undefined
     const hanging = ({ signal }: Request, client: AbortController): Promise<Response> => {
       given = signal
@@ -200,9 +200,9 @@ describe('the signal that a handler gets in place of its client’s', () => {
       return new Promise(() => undefined)
     }
     const { world } = serve(hanging, 10_000)
-    await world.advance(9000)
+    await world.advance(50_000)
     expect(given?.aborted).toBe(false)
-    await world.advance(1000)
+    await world.advance(9900)
     expect(given?.aborted).toBe(true)
   })
 
@@ -945,6 +945,11 @@ test('a handler within streamifyResponse is refused before it runs', async () =>
 test.each([
   ['the request’s signal, the handler outlives its client', ({ signal }: Request) => signal, 1],
   ['a copy’s signal, the hang-up is a failure', (request: Request) => new Request(request).signal, 2],
+  [
+    'a request made of its parts, the handler outlives its client',
+    ({ url, method, headers }: Request) => new Request(url, { method, headers, signal: currentOperation().signal }).signal,
+    1,
+  ],
   ['the operation’s signal, the handler outlives its client', () => currentOperation().signal, 1],
 ])('docs/guides/http.md: with %s', async (_, signalOf, expected) => {
   const client = new AbortController()

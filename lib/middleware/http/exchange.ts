@@ -1,6 +1,6 @@
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
-import { reporter } from '../../idempotency/claim.ts'
+import { type Claim, reporter } from '../../idempotency/claim.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan, Reconcile } from '../../idempotency/options.ts'
@@ -32,12 +32,17 @@ export interface Exchange<A> extends Pick<CallInput, 'around'> {
   readonly context: LambdaContext | undefined
   readonly answers: Answers<A>
   readonly run: () => A | Promise<A>
+  /** Hears that this request has the record, and is about to run. */
+  readonly onRun?: ((claim: Claim) => void) | undefined
 }
 
 export const REPLAYED = 'Idempotency-Replayed'
 
 /** One request from begin to end: the way of events and of `Request`s. What the handler throws comes out unchanged. */
-export async function exchange<A>(settings: HttpSettings, { asked, context, around, answers, run }: Exchange<A>): Promise<A> {
+export async function exchange<A>(
+  settings: HttpSettings,
+  { asked, context, around, answers, run, onRun }: Exchange<A>,
+): Promise<A> {
   const { plan } = settings
   if (asked.key.is === 'invalid') {
     reporter(plan, `once/${escapePart(plan.operation)}/?`)('rejected', { code: 'KEY_INVALID' })
@@ -62,6 +67,7 @@ export async function exchange<A>(settings: HttpSettings, { asked, context, arou
     case 'unprotected':
       return await runWithin(begun.handle, run)
     case 'run':
+      onRun?.(begun.attempt.claim)
       return begun.attempt.withdrawIfLate(begun.around)?.then(refuse) ?? finish(begun.attempt, { answers, run, refuse, settings })
   }
 }

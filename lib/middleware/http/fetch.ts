@@ -3,7 +3,7 @@ import { AlonceError } from '../../errors.ts'
 import { leasesAround } from '../../lease/around.ts'
 import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
-import { outlivingClient, type Run } from './hang-up.ts'
+import { type Answering, outlivingClient } from './hang-up.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
 import { asked, type HttpRequest, parsedQuery } from './request.ts'
 
@@ -38,9 +38,9 @@ export function fetchIdempotency<A extends unknown[]>(
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
     // All payments would look alike.
     if (isCompared && isEmptied(seen.request)) throw wasRead('Let no parser run before it, such as express.json().')
-    const answer = (run: Run): Promise<Response> => exchange(settings, { asked: seen, context, around, answers, run })
+    const answer: Answering = (onRun) => exchange(settings, { asked: seen, context, around, answers, run, onRun })
     const { timer } = settings.plan.store.runtime
-    return seen.key.is === 'given' ? outlivingClient(request, { timer, run, answer }) : answer(run)
+    return seen.key.is === 'given' ? outlivingClient(request, timer, answer) : answer()
   }
   // Some hosts pass no more arguments than a handler has parameters.
   return Object.defineProperty(idempotent, 'length', { value: Math.max(1, arityOf(handler)) })
