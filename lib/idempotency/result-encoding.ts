@@ -163,7 +163,7 @@ export interface Codec {
 
 /**
  * What Lambda itself would return: `JSON.stringify`, with `toJSON`. Members that are functions or symbols are left out, as there. What
- * would come back as nothing or as an empty object is refused: a function, a `Map`, a `Set`, an error, a response, a stream.
+ * would come back as nothing or as an empty object is refused: a function, a symbol, a `Map`, a `Set`, an error, a response, a stream.
  * Kept all the same: an error with `toJSON`, and within a result an instance that has neither members nor methods.
  */
 export const jsonCodec: Codec = {
@@ -173,8 +173,8 @@ export const jsonCodec: Codec = {
 }
 
 function refuseHollow(name: string, value: unknown): unknown {
-  const isTask = name === '' && typeof value === 'function'
-  if (isTask || (typeof value === 'object' && value !== null && isHollow(value, name !== '')))
+  const isNothing = name === '' && (typeof value === 'function' || typeof value === 'symbol')
+  if (isNothing || (typeof value === 'object' && value !== null && isHollow(value, name !== '')))
     throw new TypeError(`a ${nameOf(value)} is {} as JSON`)
   return value
 }
@@ -196,7 +196,7 @@ function inheritsMembers(value: object): boolean {
   return Reflect.ownKeys(prototype).some((name) => name !== 'constructor') || inheritsMembers(prototype)
 }
 
-export const nameOf = (value: object): string => value.constructor?.name || 'class instance'
+export const nameOf = (value: object | symbol): string => value.constructor?.name || 'class instance'
 
 /** Below this, gzip saves nothing that anybody pays for. */
 const GZIP_ABOVE_BYTES = 1024

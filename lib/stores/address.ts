@@ -156,7 +156,7 @@ function partsOf(text: string, own: readonly string[], others: readonly string[]
     )
   const rest = pairs.filter((pair) => !own.includes(nameOf(pair)))
   // It would be taken for a part of the value before it.
-  const hidden = own.find((name) => rest.join('&').includes(`?${name}=`))
+  const hidden = own.find((name) => query.includes(`?${name}=`))
   if (hidden !== undefined)
     throw invalid(
       `has a second "?", before "${hidden}". Write "&" there, or remove it if this URL has been in use: it was ignored.`,

@@ -64,6 +64,7 @@ describe('refuses', () => {
     ['dynamodb://alonce?region=&namespace=shop', 'no value for "region"'],
     ['postgres://db/shop?table=a&table=b', '"table" twice'],
     ['postgres://db/shop?sslmode=require?table=a', 'a second "?"'],
+    ['dynamodb://alonce?endpoint=http://localhost:8000?namespace=shop', 'a second "?"'],
     ['redis://:pw@a:6379,b:6379', 'is no URL of a server'],
     ['redis://a/0 redis://b/0 redis://c/0', 'quorum:'],
     ['redis://a?prefix=a: redis://b?prefix=b: redis://c?prefix=c:', 'quorum:'],

@@ -115,6 +115,7 @@ describe.each(backends)('results on $name', (backend) => {
     ['a Set with a member', Object.assign(new Set([1]), { currency: 'EUR' })],
     ['an Error', [new Error('declined')]],
     ['an Error with members', Object.assign(new Error('declined'), { code: 1 })],
+    ['a symbol', Symbol('declined')],
     ['a Response', new Response('x')],
     ['a response of node-fetch', Object.assign(Object.create({ bodyUsed: false }), { size: 0 })],
     ['a stream', new ReadableStream()],
