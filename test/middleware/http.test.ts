@@ -1072,3 +1072,17 @@ test('a handler that is a method keeps its object', async () => {
   expect(await response.text()).toBe('shop')
   expect(await shop.handle(httpEvent(sent), context)).toMatchObject({ body: 'shop' })
 })
+
+test.each([
+  ['cuts the account off the path', {}, 200],
+  ['keeps it with replaceRequest: false', { replaceRequest: false }, 422],
+] as const)('docs/guides/http.md: Hono’s mount %s', async (_, mounting, status) => {
+  const app = new Hono().mount(
+    '/accounts/:id',
+    fetchIdempotency(() => new Response('paid'), options()),
+    mounting,
+  )
+  const pay = (account: string) => app.request(`/accounts/${account}/payments`, { method: 'POST', ...sent })
+  await pay('ann')
+  expect((await pay('bob')).status).toBe(status)
+})

@@ -171,3 +171,10 @@ test('docs/reference/openapi.json is what the server says of itself', async () =
   const { raw } = await (await served()).ask('/openapi.json')
   await expect(`${JSON.stringify(JSON.parse(raw), undefined, 2)}\n`).toMatchFileSnapshot('../../docs/reference/openapi.json')
 })
+
+test('docs/reference/limits.md: path and headers have 16 KiB together', async () => {
+  const { ask } = await served()
+  const withHeaderOf = (bytes: number) => ask(`/v1/locks/${'k'.repeat(200)}`, undefined, { 'x-note': 'n'.repeat(bytes) })
+  expect(await withHeaderOf(16_000)).toMatchObject({ code: 200 })
+  expect(await withHeaderOf(16_200)).toMatchObject({ code: 431 })
+})
