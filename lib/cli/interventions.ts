@@ -136,19 +136,12 @@ function operationOnly(key: RecordKey): RecordKey {
 function parseResult(text: string): unknown {
   if (text === 'undefined') return undefined
   try {
-    return JSON.parse(text, refuseRounded)
-  } catch (error) {
-    if (error instanceof UsageError) throw error
+    return JSON.parse(text)
+  } catch {
     throw new UsageError(
       `--result must be JSON, such as '{"id":"ch_1"}' or '"text"', or undefined for a function without a result.`,
     )
   }
-}
-
-function refuseRounded(_name: string, value: unknown, context?: { readonly source?: string }): unknown {
-  if (typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && String(value) !== context?.source)
-    throw new UsageError(`--result has a number that may be rounded, to ${value}. Write it so, or as a text.`)
-  return value
 }
 
 interface Target {

@@ -160,7 +160,6 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
   test('settle: it does not run again, and every call gets the result', async () => {
     const { cli, refund, seen } = await stuck()
     expect((await cli.run('settle', 'refund', 'r-1', '--result', '{oops', ...WHY)).err).toContain('--result must be JSON')
-    expect((await cli.run('settle', 'refund', 'r-1', '--result', '{"id":12345678901234567890}', ...WHY)).err).toContain('rounded')
     expect((await cli.run('settle', 'refund', 'r-1', '--result', '{"id":"re_1"}', ...WHY)).status).toBe(0)
     expect([await refund(), seen]).toEqual([{ id: 're_1' }, []])
   })
