@@ -12,7 +12,7 @@ export type Database = Opened &
   (
     | { readonly kind: 'sqlite'; readonly path: string }
     | { readonly kind: 'postgres'; readonly client: PostgresClient; readonly table: string | undefined }
-    | { readonly kind: 'redis'; readonly client: NodeRedis }
+    | { readonly kind: 'redis'; readonly client: NodeRedis; readonly prefix: string | undefined }
     | { readonly kind: 'quorum'; readonly members: readonly Database[] }
   )
 
@@ -55,7 +55,7 @@ export async function openDatabase(address: DatabaseAddress, options: RowStoreOp
     (await withNodeRedis(url, requestTimeoutMs)) ??
     notInstalled('Redis', 'ioredis (or redis)')
   const rows = redisRows({ client: connected.client, prefix })
-  return { kind, name, rows, store: rowStore(rows, options), ...connected }
+  return { kind, name, prefix, rows, store: rowStore(rows, options), ...connected }
 }
 
 async function openQuorum(

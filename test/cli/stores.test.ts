@@ -337,6 +337,14 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(redis.url)).toMatchObject({ 'redis.replica-read-only': { severity: 'error' } })
   })
 
+  test.skipIf(serverMissing('redis'))('Redis: a user who may not do all that a write takes', async () => {
+    const redis = await startRedis(['--user', 'default', 'on', 'nopass', '~shop:*', '+@all', '-persist'])
+    onTestFinished(() => redis.stop())
+    expect(await wrongWith(`${redis.url}?prefix=shop:`)).toMatchObject({
+      'redis.permissions': { found: 'this user may not run PERSIST on shop:*' },
+    })
+  })
+
   test.skipIf(serverMissing('redis'))('Redis: no fsync during a rewrite', async () => {
     const redis = await startRedis(['--appendfsync', 'always', '--no-appendfsync-on-rewrite', 'yes'])
     onTestFinished(() => redis.stop())

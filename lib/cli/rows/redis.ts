@@ -1,15 +1,39 @@
 import type { Database } from '../../stores/databases.ts'
 import type { Finding } from '../backend.ts'
 
-/** Everything comes from `INFO`: hosted servers refuse `CONFIG`, but for what it alone can tell. */
-export async function redisFindings({ client }: Extract<Database, { readonly kind: 'redis' }>): Promise<readonly Finding[]> {
+type Redis = Extract<Database, { readonly kind: 'redis' }>
+
+/** Nearly everything comes from `INFO`: hosted servers refuse `CONFIG`, but for what it alone can tell. */
+export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
+  const { client } = redis
   const info = infoOf(String(await client.sendCommand(['INFO'])))
   const setting = (name: string): Promise<string | undefined> =>
     client.sendCommand(['CONFIG', 'GET', name]).then(settingIn, () => undefined)
   const fsync = await setting('appendfsync')
   const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
   if ((await setting('replica-read-only')) === 'no') all.push(writableReplica(info))
-  return [...all, ...fullMemory(info)]
+  return [...all, ...fullMemory(info), ...(await permissions(redis))]
+}
+
+/** The commands that only a write needs, and that the user lacks. Redis tells that from version 7 on. */
+const DENIED = `local denied = {}
+for _, command in ipairs({{'HSET', KEYS[1], '', ''}, {'PERSIST', KEYS[1]}, {'PEXPIREAT', KEYS[1], '0'}}) do
+  if not redis.acl_check_cmd(unpack(command)) then table.insert(denied, command[1]) end
+end
+return table.concat(denied, ', ')`
+
+async function permissions({ client, prefix = 'alonce:' }: Redis): Promise<readonly Finding[]> {
+  const denied = await client.sendCommand(['EVAL', DENIED, '1', prefix]).then(String, () => '')
+  if (denied === '') return []
+  const found = `this user may not run ${denied} on ${prefix}*`
+  return [
+    {
+      check: 'redis.permissions',
+      severity: 'warning',
+      found,
+      remedy: 'If an application has this user, allow that with ACL SETUSER.',
+    },
+  ]
 }
 
 type Info = ReadonlyMap<string, string>
