@@ -33,7 +33,8 @@ const sharing = Object.entries(SHARING).map(([name, patterns]) => ({
   include: globSync(patterns, { cwd: import.meta.dirname }).filter((file) => !needsVite(file)),
   isolate: false,
   setupFiles: 'test/support/afresh.ts',
-  server: { deps: { external: [LIBRARY] } },
+  // In watch mode, Vite has to know what imports what.
+  server: { deps: { external: process.argv.includes('run') ? [LIBRARY] : [] } },
 }))
 
 /** Tests in virtual time hardly wait, and each further process would compile the same code again. They run last. */

@@ -25,9 +25,11 @@ test.each([
   ['/pay:[object ReadableStream]', 1],
   ['ann:1250', 0],
   [{ memo: '[object Object]' }, 0],
-])('a fingerprint that a template has made of an object is warned of, once: %j', (payload, warnings) => {
+])('a fingerprint that a template has made of an object is warned of, once: %j', async (payload, warnings) => {
+  vi.resetModules()
+  const fresh = await import('../../lib/idempotency/key.ts')
   using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
-  for (const _ of [1, 2]) fingerprintOf(payload)
+  for (const _ of [1, 2]) fresh.fingerprintOf(payload)
   expect(warn).toHaveBeenCalledTimes(warnings)
 })
 
