@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { setImmediate } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import middy from '@middy/core'
-import { currentOperation, makeLocked, withIdempotency, withLock } from 'alonce'
+import { acquireLock, currentOperation, makeLocked, withIdempotency, withLock } from 'alonce'
 import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import type { APIGatewayProxyEventV2 } from 'aws-lambda'
@@ -178,7 +178,7 @@ describe('the signal that a handler gets in place of its client’s', () => {
   )
 
   test.each(['before', 'after'])(
-    'follows a hang-up %s the answer once that is given, so that listeners clean up',
+    'follows a hang-up %s a failure once that is answered, so that listeners clean up',
     async (when) => {
       const cleanUp = vi.fn()
       const { client, answer } = serve(({ signal }, own) => {
@@ -204,6 +204,49 @@ describe('the signal that a handler gets in place of its client’s', () => {
     expect(given?.aborted).toBe(false)
     await world.advance(9900)
     expect(given?.aborted).toBe(true)
+  })
+
+  test('never tells of a hang-up before a success: a listener would undo what is stored', async () => {
+    const undo = vi.fn()
+    const { world, answer } = serve(({ signal }, client) => {
+      signal.addEventListener('abort', undo)
+      client.abort()
+      return new Response('paid')
+    })
+    await answer
+    await world.advance(180_000)
+    expect(undo).not.toHaveBeenCalled()
+  })
+
+  test('L1 follows the signal of a lock at once', async () => {
+    const lock = await acquireLock({ store: memoryStore(), key: 'account' })
+    const pay = fetchIdempotency(({ signal }) => lock.release().then(() => Response.json(signal.aborted)), options())
+    expect(await (await pay(new Request(post(), { signal: lock.signal }))).json()).toBe(true)
+  })
+
+  test.each([10_000, undefined])('throws after a pause beyond the lease, before any timer (timeoutMs: %s)', async (timeoutMs) => {
+    let given: AbortSignal | undefined
+    const { world } = serve(({ signal }, client) => {
+      given = signal
+      client.abort()
+      return new Promise(() => undefined)
+    }, timeoutMs)
+    await world.advance(15_000)
+    given?.throwIfAborted()
+    world.now += 70_000
+    expect(() => given?.throwIfAborted()).toThrow('aborted')
+  })
+
+  test('stays when another wrapped handler is done with the same request', async () => {
+    const client = new AbortController()
+    const request = new Request(post(), { signal: client.signal })
+    const audited = fetchIdempotency(() => setImmediate(new Response()), options())(request)
+    const pay = fetchIdempotency(async () => {
+      await audited
+      client.abort()
+      return Response.json(request.signal.aborted)
+    }, options())
+    expect(await (await pay(request)).json()).toBe(false)
   })
 
   test('has its two minutes though the client hung up long ago, while the request waited for another', async () => {
@@ -947,7 +990,7 @@ test.each([
   ['a copy’s signal, the hang-up is a failure', (request: Request) => new Request(request).signal, 2],
   [
     'a request made of its parts, the handler outlives its client',
-    ({ url, method, headers }: Request) => new Request(url, { method, headers, signal: currentOperation().signal }).signal,
+    ({ url, method, headers, signal }: Request) => new Request(url, { method, headers, signal }).signal,
     1,
   ],
   ['the operation’s signal, the handler outlives its client', () => currentOperation().signal, 1],

@@ -1,3 +1,4 @@
+import { isAlonceError } from '../../errors.ts'
 import type { Claim } from '../../idempotency/claim.ts'
 import { marginMs } from '../../lease/lease.ts'
 import type { Timer } from '../../runtime.ts'
@@ -15,50 +16,79 @@ export type Answering = (onRun?: (claim: Claim) => void) => Promise<Response>
 export async function outlivingClient(request: Request, timer: Timer, answer: Answering): Promise<Response> {
   const { signal } = request
   const own = Reflect.getOwnPropertyDescriptor(request, 'signal')
-  const graces = [standIn(request, signal, timer)]
-  const endGraces = (): void => {
-    for (const end of graces) end()
+  const graces: Grace[] = []
+  const standIn = (): void => {
+    const grace = new Grace(signal, timer)
+    graces.push(grace)
+    Reflect.defineProperty(request, 'signal', { value: grace.signal, configurable: true, writable: true })
   }
+  standIn()
   try {
-    return await answer((claim) => {
+    const response = await answer((claim) => {
       // The wait for another attempt may have used up the first.
-      if (signal?.aborted) graces.push(standIn(request, signal, timer))
-      claim.lease.signal.addEventListener('abort', () => {
-        const ms = stillAloneMs(claim)
-        if (ms > 0) graces.push(timer.after(ms, endGraces, 'background'))
-        else endGraces()
-      })
+      if (signal?.aborted) standIn()
+      for (const grace of graces) grace.endWith(claim)
     })
+    // A listener would undo what now counts as done.
+    if (signal?.aborted && response?.status < 500) for (const grace of graces) grace.neverFollow()
+    return response
   } finally {
-    if (own) Reflect.defineProperty(request, 'signal', own)
-    else Reflect.deleteProperty(request, 'signal')
-    endGraces()
+    // Otherwise another wrapped handler is at work on this request.
+    if (request.signal === graces.at(-1)?.signal) {
+      if (own) Reflect.defineProperty(request, 'signal', own)
+      else Reflect.deleteProperty(request, 'signal')
+    }
+    for (const grace of graces) grace.end()
   }
 }
 
-/** The record outlasts `timeoutMs`: no retry is at work yet, and a result would still be stored. */
-function stillAloneMs(claim: Claim): number {
-  const { lease, call } = claim
-  return lease.end === 'deadline' ? lease.recordLeftMs(claim.startTiming().startedAt) - marginMs(call.plan.leaseMs) : 0
-}
+/** The time for which an abort is withheld. */
+class Grace {
+  readonly #controller = new AbortController()
+  /** Follows the source when the grace has ended. */
+  readonly signal: AbortSignal = this.#controller.signal
+  readonly #timer: Timer
+  readonly #cancels: (() => void)[] = []
+  #source: AbortSignal | undefined
+  #hasEnded = false
 
-/** Gives the request a signal that follows this one after the grace. Returns what ends the grace. */
-function standIn(request: Request, signal: AbortSignal | undefined, timer: Timer): () => void {
-  const late = new AbortController()
-  let hasGrace = true
-  let cancel: (() => void) | undefined
-  const follow = (): void => {
-    if (!signal?.aborted) return
-    const abort = (): void => late.abort(signal.reason)
-    if (hasGrace) cancel = timer.after(GRACE_MS, abort, 'background')
-    else abort()
+  constructor(source: AbortSignal | undefined, timer: Timer) {
+    this.#source = source
+    this.#timer = timer
+    // The end of a lock is no hang-up.
+    const onAbort = (): void => this.#endIn(isAlonceError(source?.reason) ? 0 : GRACE_MS)
+    if (source?.aborted) onAbort()
+    else source?.addEventListener?.('abort', onAbort, { once: true })
   }
-  signal?.addEventListener?.('abort', follow, { once: true })
-  follow()
-  Reflect.defineProperty(request, 'signal', { value: late.signal, configurable: true, writable: true })
-  return () => {
-    hasGrace = false
-    cancel?.()
-    follow()
+
+  /** After the record's lease, the retry may be at work. That lease may outlast `timeoutMs`, and a result would still be stored. */
+  endWith(claim: Claim): void {
+    const { lease, call } = claim
+    const leftMs = (): number =>
+      lease.end === 'deadline' ? lease.recordLeftMs(claim.startTiming().startedAt) - marginMs(call.plan.leaseMs) : 0
+    lease.signal.addEventListener('abort', () => lease.hasEndedEarly && this.#endIn(leftMs()))
+    // After a pause, the timers may not have fired yet.
+    this.signal.throwIfAborted = () => {
+      lease.look()
+      if (lease.hasEndedEarly && leftMs() <= 0) this.end()
+      if (this.signal.aborted) throw this.signal.reason
+    }
+  }
+
+  neverFollow(): void {
+    this.#source = undefined
+  }
+
+  end(): void {
+    this.#hasEnded = true
+    // A source that lives long must not keep the call in memory.
+    Reflect.deleteProperty(this.signal, 'throwIfAborted')
+    for (const cancel of this.#cancels.splice(0)) cancel()
+    if (this.#source?.aborted) this.#controller.abort(this.#source.reason)
+  }
+
+  #endIn(ms: number): void {
+    if (this.#hasEnded || ms <= 0) this.end()
+    else this.#cancels.push(this.#timer.after(ms, () => this.end(), 'background'))
   }
 }
