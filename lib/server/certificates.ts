@@ -1,8 +1,8 @@
 import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { createSecureContext } from 'node:tls'
-import { configInvalid } from '../errors.ts'
 import { DAY_MS } from '../records/time.ts'
+import { certificateError } from './mistakes.ts'
 import type { ServerEvent, TlsFiles } from './options.ts'
 
 const WARNING_DAYS = [0, 1, 7, 30]
@@ -27,10 +27,7 @@ export async function readCertificate(files: TlsFiles, known?: Certificate): Pro
     createSecureContext({ cert, key, ca })
     return { pem: { cert, key, ca }, subject: subject.replaceAll('\n', ', '), endsAtMs: Date.parse(validTo) }
   } catch (error) {
-    throw configInvalid(
-      'tls',
-      `must name three PEM files: a certificate, its key, and the authority (${(error as Error).message}).`,
-    )
+    throw certificateError(error)
   }
 }
 

@@ -18,9 +18,26 @@ const short = (cause: unknown): AlonceError =>
 export function listenError(address: string, cause: unknown): AlonceError {
   const code = String(codeOf(cause))
   if (SHORTAGE.test(code)) return short(cause)
+  if (code === 'EAI_AGAIN' || code === 'EADDRNOTAVAIL')
+    return new AlonceError(
+      'STORE_UNAVAILABLE',
+      `${address} is no address of this machine now (${code}). Wait for the network, or correct "listen".`,
+      { cause },
+    )
   if (code !== 'EADDRINUSE') return configInvalid('listen', `is ${address}, where this process can't listen (${code}).`)
   const message = `${address} is taken. If a server runs there already, alonce status shows it. Otherwise choose another port with "listen".`
   return new AlonceError('STORE_UNAVAILABLE', message, { cause })
+}
+
+export function certificateError(cause: unknown): AlonceError {
+  const code = String(codeOf(cause))
+  if (SHORTAGE.test(code)) return short(cause)
+  if (code === 'EIO')
+    return new AlonceError('STORE_UNAVAILABLE', 'The disk of a file of "tls" failed (EIO). Check the disk.', { cause })
+  return configInvalid(
+    'tls',
+    `must name three PEM files: a certificate, its key, and the authority (${(cause as Error).message}).`,
+  )
 }
 
 export function folderError(data: string, cause: unknown): AlonceError {
