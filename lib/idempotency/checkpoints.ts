@@ -345,9 +345,13 @@ function storedOf(text: string): StoredResult {
 }
 
 const tooMany = (): AlonceError =>
-  new AlonceError('CONFIG_INVALID', `An operation may have at most ${MAX_CHECKPOINTS} checkpoints. Take one for several steps.`, {
-    option: 'checkpoint',
-  })
+  new AlonceError(
+    'CONFIG_INVALID',
+    `An operation may have at most ${MAX_CHECKPOINTS} checkpoints. Keep them, and make operations of the rest.`,
+    {
+      option: 'checkpoint',
+    },
+  )
 
 const noOutcome = (key: string): AlonceError =>
   new AlonceError(

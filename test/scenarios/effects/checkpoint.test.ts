@@ -484,6 +484,22 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(ran).toBe(false)
   })
 
+  test('docs/guides/effects.md: one that has met the limit is finished by operations for the rest', async () => {
+    const s = await stage(backend)
+    const own = options(s.actor())
+    const paid: number[] = []
+    const payOut = (steps: number) =>
+      withIdempotency(own, async ({ checkpoint, downstreamKey }) => {
+        for (let seller = 0; seller < 34; seller++) {
+          const [name, pay] = [`pay-${seller}`, () => paid.push(seller)]
+          await (seller < steps ? checkpoint(name, pay) : withIdempotency({ ...own, key: downstreamKey(name) }, pay))
+        }
+      })
+    await expect(s.world.run(payOut(34))).rejects.toThrow('make operations of the rest')
+    await s.world.run(payOut(32))
+    expect(paid).toEqual([...Array(34).keys()])
+  })
+
   test.each(['', 'x'.repeat(129), undefined, 'cut 🎁'.slice(0, 5)])(
     'the name %j is CONFIG_INVALID, and nothing runs',
     async (name) => {
