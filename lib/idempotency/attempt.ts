@@ -185,8 +185,7 @@ export class Attempt {
     const timing = this.claim.startTiming()
     const outcome = typeof result === 'string' ? await this.#unstorable(result, timing) : await this.#store(result, timing)
     this.isUnstored = outcome === 'failed' || outcome === 'uncertain'
-    if (outcome === 'uncertain' && !(await this.#wasReplaced())) return value
-    return outcome === 'lost' || outcome === 'uncertain' ? this.#successorsOutcome() : value
+    return (await this.#wasReplaced(outcome)) ? this.#successorsOutcome() : value
   }
 
   /** After a transaction in doubt another attempt may run, and must find the steps that the same outage has missed. */
@@ -201,8 +200,9 @@ export class Attempt {
     throw error
   }
 
-  /** After a completion without an answer: whether the record shows another attempt's result. */
-  async #wasReplaced(): Promise<boolean> {
+  /** Whether the completion was refused; or has no answer, and the record shows another attempt's result. */
+  async #wasReplaced(outcome: Completed): Promise<boolean> {
+    if (outcome !== 'uncertain') return outcome === 'lost'
     const record = await this.#completedRecord()
     return record !== undefined && record.owner !== this.claim.owner
   }
@@ -235,9 +235,13 @@ export class Attempt {
     return this.claim.call.plan.hold && (this.isInDoubt || this.checkpoints.hasUnknown)
   }
 
-  /** The error is final, whatever the policy. Never throws. */
-  async failForGood(error: unknown): Promise<void> {
-    if (!this.#ended) await this.#endBy(() => this.#store(storedError(error), this.claim.startTiming())).catch(() => undefined)
+  /** The error is final, whatever the policy. As after `complete`, a newer attempt's outcome counts. @throws as `complete` */
+  failForGood(error: unknown): Promise<CallDecision> {
+    return this.#endBy(async () => {
+      const outcome = await this.#store(storedError(error), this.claim.startTiming())
+      if (!(await this.#wasReplaced(outcome))) return { kind: 'rethrow', error }
+      return { kind: 'replay', value: await this.#successorsOutcome() }
+    })
   }
 
   async #storeError(error: unknown): Promise<void> {

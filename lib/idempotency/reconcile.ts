@@ -30,8 +30,7 @@ export async function reconcile(attempt: Attempt, decide: Reconcile): Promise<Ca
   // It has run: if that can't be stored, the record is not given back.
   attempt.isInDoubt = true
   if ('result' in decision) return { kind: 'replay', value: await attempt.complete(decision.result, 'store'), attempt }
-  await attempt.failForGood(decision.error)
-  return { kind: 'rethrow', error: decision.error }
+  return attempt.failForGood(decision.error)
 }
 
 /** From now on this attempt may have done something: whoever finds it dead has to ask about it, and no longer about the one before. */

@@ -513,7 +513,7 @@ const bugs = {
   'idempotency/attempt.ts': [
     {
       name: 'an attempt that was taken over reports success',
-      find: "return outcome === 'lost' || outcome === 'uncertain' ? this.#successorsOutcome() : value",
+      find: 'return (await this.#wasReplaced(outcome)) ? this.#successorsOutcome() : value',
       replace: 'return value',
     },
     {

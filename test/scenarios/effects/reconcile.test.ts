@@ -285,6 +285,30 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
     expect(runs).toBe(0)
   })
 
+  test.each([
+    [{ result: 'charged' }, { value: 'charged' }],
+    ['hold', { error: { code: 'OUTCOME_UNCERTAIN' } }],
+  ] as const)('I59 a zombie’s caller does not get its final error, if the successor says %j', async (decision, expected) => {
+    const s = await stage(backend)
+    await crash(s)
+    const [zombie, lookUp] = [s.actor(), work<ReconcileDecision>()]
+    const late = outcome(withIdempotency(reconciling(zombie, lookUp.run), () => 'ran'))
+    await s.world.run(lookUp.begun)
+    zombie.client.freeze()
+    await s.world.advance(LEASE + GRACE)
+    await s.world.run(
+      outcome(
+        withIdempotency(
+          reconciling(s.actor(), () => decision),
+          () => 'ran',
+        ),
+      ),
+    )
+    zombie.client.thaw()
+    lookUp.finish({ error: new Error('not charged') })
+    expect(await s.world.run(late)).toMatchObject(expected)
+  })
+
   test('after a failure that counts as an outcome there is nothing to find out', async () => {
     const s = await stage(backend)
     const failed = withIdempotency({ ...reconciling(s.actor(), never), onError: 'retry' }, () =>
