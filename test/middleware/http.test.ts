@@ -177,21 +177,6 @@ describe('the signal that a handler gets in place of its client’s', () => {
     },
   )
 
-  test.each(['before', 'after'])(
-    'follows a hang-up %s a failure once that is answered, so that listeners clean up',
-    async (when) => {
-      const cleanUp = vi.fn()
-      const { client, answer } = serve(({ signal }, own) => {
-        signal.addEventListener('abort', cleanUp)
-        if (when === 'before') own.abort()
-        return new Response(null, { status: 503 })
-      })
-      await answer
-      client.abort()
-      expect(cleanUp).toHaveBeenCalledOnce()
-    },
-  )
-
   test('follows a hang-up when the lease ends, and the retry may charge; not at timeoutMs, when a result would still be stored', async () => {
     let given: AbortSignal | undefined
     const hanging = ({ signal }: Request, client: AbortController): Promise<Response> => {
@@ -206,14 +191,20 @@ describe('the signal that a handler gets in place of its client’s', () => {
     expect(given?.aborted).toBe(true)
   })
 
-  test('never tells of a hang-up before a success: a listener would undo what is stored', async () => {
+  test.each([
+    [200, 'before'],
+    [200, 'after'],
+    [503, 'before'],
+    [503, 'after'],
+  ])('never aborts after a %i, with a hang-up %s it: that would undo what is stored, or break the body', async (status, when) => {
     const undo = vi.fn()
-    const { world, answer } = serve(({ signal }, client) => {
+    const { world, client, answer } = serve(({ signal }, own) => {
       signal.addEventListener('abort', undo)
-      client.abort()
-      return new Response('paid')
+      if (when === 'before') own.abort()
+      return new Response(null, { status })
     })
     await answer
+    client.abort()
     await world.advance(180_000)
     expect(undo).not.toHaveBeenCalled()
   })

@@ -24,21 +24,18 @@ export async function outlivingClient(request: Request, timer: Timer, answer: An
   }
   standIn()
   try {
-    const response = await answer((claim) => {
+    return await answer((claim) => {
       // The wait for another attempt may have used up the first.
       if (signal?.aborted) standIn()
       for (const grace of graces) grace.endWith(claim)
     })
-    // A listener would undo what now counts as done.
-    if (signal?.aborted && response?.status < 500) for (const grace of graces) grace.neverFollow()
-    return response
   } finally {
     // Otherwise another wrapped handler is at work on this request.
     if (request.signal === graces.at(-1)?.signal) {
       if (own) Reflect.defineProperty(request, 'signal', own)
       else Reflect.deleteProperty(request, 'signal')
     }
-    for (const grace of graces) grace.end()
+    for (const grace of graces) grace.close()
   }
 }
 
@@ -58,7 +55,8 @@ class Grace {
     // The end of a lock is no hang-up.
     const onAbort = (): void => this.#endIn(isAlonceError(source?.reason) ? 0 : GRACE_MS)
     if (source?.aborted) onAbort()
-    else source?.addEventListener?.('abort', onAbort, { once: true })
+    else source?.addEventListener?.('abort', onAbort)
+    this.#cancels.push(() => source?.removeEventListener?.('abort', onAbort))
   }
 
   /** After the record's lease, the retry may be at work. That lease may outlast `timeoutMs`, and a result would still be stored. */
@@ -70,25 +68,24 @@ class Grace {
     // After a pause, the timers may not have fired yet.
     this.signal.throwIfAborted = () => {
       lease.look()
-      if (lease.hasEndedEarly && leftMs() <= 0) this.end()
+      if (lease.hasEndedEarly && leftMs() <= 0) this.#end()
       if (this.signal.aborted) throw this.signal.reason
     }
   }
 
-  neverFollow(): void {
+  /** The signal stays as it is. After the answer, an abort would break its body, or undo what is stored or what the retry does. */
+  close(): void {
     this.#source = undefined
+    for (const cancel of this.#cancels) cancel()
   }
 
-  end(): void {
+  #end(): void {
     this.#hasEnded = true
-    // A source that lives long must not keep the call in memory.
-    Reflect.deleteProperty(this.signal, 'throwIfAborted')
-    for (const cancel of this.#cancels.splice(0)) cancel()
     if (this.#source?.aborted) this.#controller.abort(this.#source.reason)
   }
 
   #endIn(ms: number): void {
-    if (this.#hasEnded || ms <= 0) this.end()
-    else this.#cancels.push(this.#timer.after(ms, () => this.end(), 'background'))
+    if (this.#hasEnded || ms <= 0) this.#end()
+    else this.#cancels.push(this.#timer.after(ms, () => this.#end(), 'background'))
   }
 }
