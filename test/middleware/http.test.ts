@@ -1120,3 +1120,12 @@ test.each([
   await pay('ann')
   expect((await pay('bob')).status).toBe(status)
 })
+
+test('a body that has broken off fails when it is read, not when it is cancelled: SvelteKit would exit', async () => {
+  const broken = () => new Response(new ReadableStream({ pull: () => Promise.reject(new Error('reset')) }), { status: 201 })
+  const answer = () => fetchIdempotency(broken, { ...options(), onEvent: () => undefined })(post())
+  await expect((await answer()).body?.cancel()).resolves.toBeUndefined()
+  const read = await answer()
+  expect(read.status).toBe(201)
+  await expect(read.text()).rejects.toThrow('reset')
+})

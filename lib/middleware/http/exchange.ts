@@ -24,6 +24,8 @@ export interface Answers<A> {
   replay(kept: unknown): A
   /** The answer itself, or one like it if its body has been taken since it was kept. */
   unused?(answer: A, kept: unknown): A
+  /** What the client gets of an answer that could not be kept. */
+  unkept?(answer: A): A
   problem(problem: Problem): A
 }
 
@@ -153,7 +155,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
-  return answer
+  return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */

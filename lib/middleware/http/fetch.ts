@@ -105,6 +105,7 @@ const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
   keep: (answer) => keep(answer, omitted),
   replay: (kept) => replayed(kept, omitted),
   unused: (answer, kept) => (isTaken(answer) ? madeAnew(answer, kept, omitted) : answer),
+  unkept: (answer) => readable(() => failingWhenRead(answer)) ?? answer,
   problem: ({ status, headers, body }) => new Response(body, { status, headers }),
 })
 
@@ -174,6 +175,13 @@ function madeAnew(answer: Response, kept: unknown, omitted: ReadonlySet<string>)
   made.headers.delete(REPLAYED)
   for (const [name, value] of answer.headers) if (omitted.has(name.toLowerCase())) made.headers.append(name, value)
   return made
+}
+
+/** For a body that has broken off while it was read here. Its `cancel` would reject, and SvelteKit does not catch that. */
+function failingWhenRead(answer: Response): Response | undefined {
+  const { body } = answer
+  if (!body || !process.getBuiltinModule('node:stream').isErrored(body as never)) return undefined
+  return new Response(new ReadableStream({ pull: () => body.getReader().closed }, { highWaterMark: 0 }), answer)
 }
 
 const isKept = (kept: unknown): kept is Partial<Kept> & { readonly statusCode: unknown } =>
