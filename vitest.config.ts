@@ -1,5 +1,3 @@
-import { globSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { defaultExclude, defineConfig } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 import { PATIENCE_MS, TIMEOUT_MS } from './test/support/patience.ts'
@@ -9,7 +7,7 @@ import { standardDecorators } from './test/support/standard-decorators.ts'
 const LONG = /\/test\/(package|scripts|simulation|conformance|explore|demo)\//
 
 /**
- * Files that follow each other in one process, which then loads and compiles the packages and `lib/` once.
+ * Files that follow each other in one process, which then loads and compiles the packages once. Not for files that mock a module.
  * Tests of stores leave real timers behind, so they keep to themselves.
  */
 const SHARING = {
@@ -20,22 +18,6 @@ const SHARING = {
     'test/stores/{rows,quorum}-*.test.ts',
   ],
 }
-
-/** Node loads these itself. Through Vite, each file would compile them anew, and each use of an import would call a getter. */
-const LIBRARY = new RegExp(`^${join(import.meta.dirname, 'lib/').replace(/\W/g, '\\$&')}`)
-
-/** Only Vite can replace a module, or load it a second time. */
-const needsVite = (file: string): boolean =>
-  /\bvi\.(mock|doMock|resetModules)\(/.test(readFileSync(join(import.meta.dirname, file), 'utf8'))
-
-const sharing = Object.entries(SHARING).map(([name, patterns]) => ({
-  name,
-  include: globSync(patterns, { cwd: import.meta.dirname }).filter((file) => !needsVite(file)),
-  isolate: false,
-  setupFiles: 'test/support/afresh.ts',
-  // In watch mode, Vite has to know what imports what.
-  server: { deps: { external: process.argv.includes('run') ? [LIBRARY] : [] } },
-}))
 
 /** Tests in virtual time hardly wait, and each further process would compile the same code again. They run last. */
 const COMPUTING = { maxWorkers: 3, sequence: { groupOrder: 1 } }
@@ -64,14 +46,10 @@ export default defineConfig({
     // Optimizing PGlite takes longer than its tests run.
     execArgv: ['--no-wasm-code-gc', '--liftoff-only', ...FEWER_COLLECTIONS],
     projects: [
-      {
-        test: {
-          name: 'alone',
-          include: ['test/**/*.test.ts'],
-          exclude: [...defaultExclude, ...sharing.flatMap(({ include }) => include)],
-        },
-      },
-      ...sharing.map((project) => ({ test: { ...project, ...(project.name === 'worlds' && COMPUTING) } })),
+      { test: { name: 'alone', include: ['test/**/*.test.ts'], exclude: [...defaultExclude, ...Object.values(SHARING).flat()] } },
+      ...Object.entries(SHARING).map(([name, include]) => ({
+        test: { name, include, isolate: false, setupFiles: 'test/support/afresh.ts', ...(name === 'worlds' && COMPUTING) },
+      })),
     ],
     tags: [{ name: 'slow', description: 'Left out by `npm test`, which has ten minutes. `npm run test:all` runs them.' }],
     testTimeout: TIMEOUT_MS,

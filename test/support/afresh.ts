@@ -1,4 +1,4 @@
-/** Runs before each test file that shares its process: the tests' modules are loaded anew; the packages and `lib/` stay. */
+/** Runs before each test file that shares its process: our modules are loaded anew, and only the packages stay. */
 import { vi } from 'vitest'
 
 vi.resetModules()
