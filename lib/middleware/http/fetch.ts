@@ -12,7 +12,8 @@ import { asked, type HttpRequest, parsedQuery } from './request.ts'
  * and whatever else speaks it. Further arguments of the handler, and `this`, go through.
  *
  * Bodies are read whole, to compare and to store them: put a limit on requests in front of it. A response that streams events
- * (`text/event-stream`) is refused. With a key, the handler's `request.signal` aborts up to two minutes late, and not after its answer.
+ * (`text/event-stream`) is refused. With a key, a `request.signal` that the handler has read aborts up to two minutes late, and not after
+ * the answer. From then on, `request.signal` is the host's own again.
  *
  * @throws AlonceError `CONFIG_INVALID` at once
  *
