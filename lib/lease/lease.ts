@@ -235,8 +235,9 @@ export class Lease {
 
   /** For the store that completes it: the lease goes on while large values are sent, which may take longer than it lasts. */
   readonly onUpload = (isUnderWay: boolean): void => {
-    if (isUnderWay) this.resume()
-    else this.pause()
+    // Still a pause: an earlier sending may have completed the record.
+    this.#isKept = isUnderWay
+    this.#arm(this.#now())
   }
 
   /** What the code has returned is still being read, with this signal perhaps: it does not abort any more, unless it has by now. */

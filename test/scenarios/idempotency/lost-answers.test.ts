@@ -1,5 +1,6 @@
 import { AlonceError, type Store, withIdempotency } from 'alonce'
 import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, stage, work } from './stage.ts'
 
@@ -32,6 +33,21 @@ describe.each(backends)('lost answers on $name', (backend) => {
     expect((await s.record('charge', 'p1'))?.status).toBeUndefined()
     // Nobody has to wait for the end of a lease that protects nothing.
     expect(await s.world.run(withIdempotency(options(b), async () => 'at once'))).toBe('at once')
+  })
+
+  test('I9 a renewal that is refused while the stored result is uploaded again raises no alarm', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const execute: typeof a.store.execute = async (command, given) => {
+      if (command.type !== 'once.complete') return a.store.execute(command, given)
+      await a.store.execute(command, given)
+      given?.onUpload?.(true)
+      await sleep(a.store.runtime.timer, LEASE / 2)
+      given?.onUpload?.(false)
+      return a.store.execute(command, { resent: true })
+    }
+    await s.world.run(withIdempotency({ ...options(a), leaseMs: LEASE, store: { ...a.store, execute } }, () => 'paid'))
+    expect([a.named('lost').length, a.named('completed').length]).toEqual([0, 1])
   })
 
   test('I8 a late duplicate of the begin revives nothing', async () => {
