@@ -113,7 +113,7 @@ function unquoted(raw: string): string | HeaderKey {
 function checked(key: string | HeaderKey): HeaderKey {
   if (typeof key !== 'string') return key
   if (key === '') return invalid('is empty')
-  if (isNoId(key)) return invalid('holds what a client sends for a missing value')
+  if (isNoId(key)) return invalid('holds what a client sends for a missing value, or an unfilled template')
   return key.length > MAX_KEY_CHARS ? tooLong : { is: 'given', key }
 }
 

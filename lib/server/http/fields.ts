@@ -59,7 +59,10 @@ export function fieldsOf(text: string, names: readonly (keyof Fields)[]): Fields
   if (unknown !== undefined)
     throw new Problem('invalid', `"${unknown.slice(0, 40)}" is no field of this request. It takes ${names.join(', ')}.`)
   if (typeof body['owner'] === 'string' && isNoId(body['owner']))
-    throw new Problem('invalid', `"owner" is what a client sends for a missing value. ${FIELDS.owner.description}`)
+    throw new Problem(
+      'invalid',
+      `"owner" is what a client sends for a missing value, or an unfilled template. ${FIELDS.owner.description}`,
+    )
   if ('result' in body) body['result'] = memberText(text, 'result')
   return Object.fromEntries(names.map((name) => [name, checked(name, body[name])])) as unknown as Fields
 }

@@ -90,8 +90,11 @@ function keyOf(segments: readonly string[], query: URLSearchParams): RecordKey {
   if (operation.length > MAX_OPERATION_CHARS)
     throw new Problem('invalid', `An operation's name may have at most ${MAX_OPERATION_CHARS} characters.`)
   if (scope === '') throw new Problem('invalid', 'The scope is empty: it names the tenant or caller.')
-  if (isNoId(key ?? '') || isAccident(scope ?? ''))
-    throw new Problem('invalid', 'The key or the scope is what a client sends for a missing value.')
+  if (isNoId(key ?? '') || isAccident(scope ?? '') || operation === 'undefined')
+    throw new Problem(
+      'invalid',
+      'The operation, key or scope is what a client sends for a missing value, or an unfilled template.',
+    )
   return onceKey(operation, { key, ...(scope !== null && { scope }) })
 }
 
