@@ -214,7 +214,11 @@ export class Attempt {
     return record?.kind === 'once' && record.status === 'completed' && !differs(record, call) ? record : undefined
   }
 
-  /** Gives the record back, or stores the error, as the policy says. Never throws: throw your own error then. */
+  /**
+   * Gives the record back, or stores the error, as the policy says. Throw your own error then.
+   *
+   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and a newer attempt owns the record
+   */
   async fail(error: unknown): Promise<void> {
     if (!this.#ended) await this.#endBy(() => this.#fail(error))
   }
@@ -246,8 +250,9 @@ export class Attempt {
 
   async #storeError(error: unknown): Promise<void> {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
-    if (this.#mustStayHeld()) this.#leave('unknown')
-    else await this.#store(storedError(error), this.claim.startTiming()).catch(() => undefined)
+    if (this.#mustStayHeld()) return this.#leave('unknown')
+    const outcome = await this.#store(storedError(error), this.claim.startTiming()).catch(() => 'failed' as const)
+    if (await this.#wasReplaced(outcome)) throw replaced({ key: this.claim.call.key, cause: error })
   }
 
   /** Gives the record back, whatever the policy: for a function that was never called. Never throws. */
@@ -354,8 +359,13 @@ export class Attempt {
     if (recalled) report('replayed', { reason: 'lost', traceparent: found?.traceparent })
     if (recalled?.kind === 'replay') return recalled.value
     if (recalled?.kind === 'rethrow') throw recalled.error
-    const message =
-      'This attempt finished after its lease had ended, and another may have run. Call again under the same key for the outcome that counts.'
-    throw new AlonceError('OUTCOME_UNCERTAIN', message, { key })
+    throw replaced({ key })
   }
 }
+
+const replaced = (details: { readonly key: string; readonly cause?: unknown }): AlonceError =>
+  new AlonceError(
+    'OUTCOME_UNCERTAIN',
+    'This attempt finished after its lease had ended, and another may have run. Call again under the same key for the outcome that counts.',
+    details,
+  )

@@ -136,12 +136,9 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
     const answer = await resultOf(run)
     return { answer, ...(await judged<A>(answer, answers, settings)) }
   }
-  const { answer, kept, policy, isStream } = await runWithin(withWriting(attempt.handle, writing), respond).catch(
-    async (error) => {
-      await attempt.fail(error)
-      throw error
-    },
-  )
+  const [ran] = await Promise.allSettled([runWithin(withWriting(attempt.handle, writing), respond)])
+  if (ran.status === 'rejected') return attempt.fail(ran.reason).then(() => Promise.reject(ran.reason), refuse)
+  const { answer, kept, policy, isStream } = ran.value
   if (isStillRead(answer)) attempt.silence()
   // A transaction that the handler has not waited for must begin before the attempt ends.
   await reading?.catch(() => undefined)

@@ -99,7 +99,12 @@ export async function endReturned(request: MiddyRequest, by: symbol): Promise<vo
 /** The end of `by`'s own part, when middy calls its `onError`: also for what an earlier or later middleware has thrown. */
 export async function endThrown(request: MiddyRequest, by: symbol): Promise<void> {
   const mine = takeOut(request, by)
-  await mine?.end(isStillRunning(request) ? { as: 'still-running' } : { as: 'threw', error: request.error })
+  try {
+    await mine?.end(isStillRunning(request) ? { as: 'still-running' } : { as: 'threw', error: request.error })
+  } catch (error) {
+    // Thrown, it would skip the `onError` of earlier middlewares.
+    request.error = error
+  }
 }
 
 /** Ends whatever is left, the last taken first. Each is ended, whatever happens to another. */

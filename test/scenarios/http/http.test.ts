@@ -253,6 +253,20 @@ describe.each(places)('$name', (place) => {
     expect([text(seen), seen.headers['idempotency-replayed']]).toEqual(['of B', 'true'])
   })
 
+  test('I2 the final error of an attempt that was taken over is a 503: the retry gets what counts', async () => {
+    const s = await open(place)
+    const job = work<Answer>()
+    const zombie = s.serve(job.run, { leaseMs: 3000, onError: 'store' }).client(payment())
+    await s.world.run(job.begun)
+    s.app.client.freeze()
+    await s.world.advance(20_000)
+    await s.serve(async () => ({ status: 201 }), {}, s.actor()).call(payment())
+    s.app.client.thaw()
+    job.fail(new Error('declined'))
+    const seen = await s.world.run(zombie)
+    expect([seen.status, problem(seen).code]).toEqual([503, 'OUTCOME_UNCERTAIN'])
+  })
+
   test('I3 an attempt past its lease, while a newer one still runs: 503 with Retry-After, because nobody knows the answer yet', async () => {
     const s = await open(place)
     const [job, newer] = [work<Answer>(), work<Answer>()]

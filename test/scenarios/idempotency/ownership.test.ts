@@ -8,9 +8,9 @@ const options = (actor: Actor) =>
   ({ store: actor.store, operation: 'charge', key: 'p1', leaseMs: LEASE, onEvent: actor.onEvent }) as const
 
 /** A begins and falls asleep until its lease has ended for everybody. */
-async function sleeping({ world }: Stage, a: Actor) {
+async function sleeping({ world }: Stage, a: Actor, onError?: 'store') {
   const job = work()
-  const call = withIdempotency(options(a), job.run)
+  const call = withIdempotency({ ...options(a), onError }, job.run)
   call.catch(() => undefined)
   await world.run(job.begun)
   a.client.freeze()
@@ -76,6 +76,24 @@ describe.each(backends)('ownership on $name', (backend) => {
     expect(a.named('lost').at(-1)).toMatchObject({ reason: 'lost' })
     expect(await s.record('charge', 'p1')).toEqual(completed)
     expect(await s.world.run(withIdempotency(options(c), async () => 'a third run'))).toBe('of B')
+  })
+
+  test.each([
+    ['is not final for its caller, if another has taken over', true],
+    ['is final, if nobody has taken over', false],
+  ])('I2 a zombie’s error that is to be stored %s', async (_, isTakenOver) => {
+    const s = await stage(backend)
+    const [a, b, declined] = [s.actor(), s.actor(), new Error('declined')]
+    const zombie = await sleeping(s, a, 'store')
+    const retry = () => s.world.run(outcome(withIdempotency(options(b), () => 'charged')))
+    if (isTakenOver) await retry()
+    a.client.thaw()
+    zombie.fail(declined)
+    expect([await s.world.run(outcome(zombie.call)), await retry()]).toMatchObject(
+      isTakenOver
+        ? [{ error: { code: 'OUTCOME_UNCERTAIN', cause: declined } }, { value: 'charged' }]
+        : [{ error: declined }, { error: { message: 'declined' } }],
+    )
   })
 
   test('I3 zombie while the newer attempt runs: refused and uncertain, and a waiter gets the newer one’s', async () => {

@@ -3,7 +3,7 @@ import { isAlonceError } from 'alonce'
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { outcome, work } from '../idempotency/stage.ts'
-import { hosts, open, payment, throwing } from './stage.ts'
+import { hosts, onceOptions, open, payment, throwing } from './stage.ts'
 
 describe.each(hosts)('failures on $name under middy $major', (host) => {
   test.each(['runs unprotected', 'is answered by a later after'])('a lazy query runs once where it %s', async (how) => {
@@ -148,6 +148,24 @@ describe.each(hosts)('failures on $name under middy $major', (host) => {
     const ended = await outcome(s.call(handler, payment('p1')))
     expect('error' in ended && ended.error).toBe(declined)
     expect(s.app.named('abandon-failed')).toHaveLength(1)
+  })
+
+  test('I2 the final error of an attempt that was taken over reaches neither earlier middlewares nor the caller', async () => {
+    const s = await open(host)
+    const [job, seen] = [work(), [] as unknown[]]
+    const chain = s.middy().onError(({ error }) => void seen.push(error))
+    const zombie = s.start(
+      chain.use(idempotent({ ...s.once, leaseMs: 3000, onError: 'store' })).handler(job.run as never),
+      payment('p1'),
+    )
+    await s.world.run(job.begun)
+    s.app.client.freeze()
+    await s.world.advance(20_000)
+    await s.call(s.middy(() => 'charged').use(idempotent(onceOptions(s.actor()))), payment('p1'))
+    s.app.client.thaw()
+    job.fail(new Error('declined'))
+    await expect(s.world.run(zombie)).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN' })
+    expect(seen).toMatchObject([{ code: 'OUTCOME_UNCERTAIN' }])
   })
 
   test('I29 what is thrown need not be an Error', async () => {
