@@ -345,6 +345,12 @@ describe('doctor finds what is wrong', () => {
     })
   })
 
+  test.skipIf(serverMissing('redis'))('Redis: permissions that can’t be asked for', async () => {
+    const redis = await startRedis(['--rename-command', 'PERSIST', 'KEEP'])
+    onTestFinished(() => redis.stop())
+    expect(await wrongWith(redis.url)).toMatchObject({ 'redis.permissions': { found: expect.stringContaining('not checked') } })
+  })
+
   test.skipIf(serverMissing('redis'))('Redis: no fsync during a rewrite', async () => {
     const redis = await startRedis(['--appendfsync', 'always', '--no-appendfsync-on-rewrite', 'yes'])
     onTestFinished(() => redis.stop())

@@ -23,17 +23,15 @@ end
 return table.concat(denied, ', ')`
 
 async function permissions({ client, prefix = 'alonce:' }: Redis): Promise<readonly Finding[]> {
-  const denied = await client.sendCommand(['EVAL', DENIED, '1', prefix]).then(String, () => '')
+  const check = 'redis.permissions'
+  const denied = await client.sendCommand(['EVAL', DENIED, '1', prefix]).then(String, () => undefined)
   if (denied === '') return []
+  if (denied === undefined) {
+    const remedy = 'An application’s user needs HSET, PERSIST and PEXPIREAT too.'
+    return [{ check, severity: 'note', found: 'not checked: this server does not tell them', remedy }]
+  }
   const found = `this user may not run ${denied} on ${prefix}*`
-  return [
-    {
-      check: 'redis.permissions',
-      severity: 'warning',
-      found,
-      remedy: 'If an application has this user, allow that with ACL SETUSER.',
-    },
-  ]
+  return [{ check, severity: 'warning', found, remedy: 'If an application has this user, allow that with ACL SETUSER.' }]
 }
 
 type Info = ReadonlyMap<string, string>
