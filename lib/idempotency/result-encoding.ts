@@ -173,6 +173,8 @@ export const jsonCodec: Codec = {
 }
 
 function refuseHollow(name: string, value: unknown): unknown {
+  // An item takes two bytes at least.
+  if (Array.isArray(value) && 2 * value.length > MAX_PLAIN_BYTES) throw new RangeError('an array is too long')
   const isNothing = name === '' && (typeof value === 'function' || typeof value === 'symbol')
   if (isNothing || (typeof value === 'object' && value !== null && isHollow(value, name !== '')))
     throw new TypeError(`a ${nameOf(value)} is {} as JSON`)

@@ -147,3 +147,12 @@ describe('fingerprints', () => {
     expect(() => fingerprintOf(payload)).toThrow(expect.objectContaining({ code: 'KEY_INVALID' }))
   })
 })
+
+test('I38 a promise that is refused in a fingerprint does not end the process when it rejects', async () => {
+  const unhandled = vi.fn()
+  process.on('unhandledRejection', unhandled)
+  expect(() => fingerprintOf({ cents: Promise.reject(new Error('no such order')) })).toThrow(/is a promise/)
+  await new Promise(setImmediate)
+  process.off('unhandledRejection', unhandled)
+  expect(unhandled).not.toHaveBeenCalled()
+})

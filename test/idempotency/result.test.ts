@@ -136,3 +136,9 @@ describe('an instance without members, within a result', () => {
     expect(() => jsonCodec.encode({ id: 't1', price })).toThrow('is {} as JSON')
   })
 })
+
+test('an array that is indexed by an id is refused unread: its holes would block the process for minutes', async () => {
+  const byId: unknown[] = [{ toJSON: () => expect.unreachable() }]
+  byId[100_000_000] = 'paid'
+  await expect(storedValue({ byId }, jsonCodec, 1e6)).rejects.toMatchObject({ cause: expect.any(RangeError) })
+})
