@@ -748,7 +748,10 @@ describe('fetch', () => {
       const bare = options()
       await httpIdempotency(async (_event: object) => result, { ...bare, fingerprint: () => 1 })(restEvent(sent), context)
       const other = fetchIdempotency(() => expect.unreachable(), { ...bare, fingerprint: () => 1 })
-      await expect(other(post())).rejects.toMatchObject({ code: 'RECORD_UNREADABLE' })
+      await expect(other(post())).rejects.toMatchObject({
+        code: 'RECORD_UNREADABLE',
+        message: expect.stringContaining('Keep the operation’s name'),
+      })
     }
   })
 
@@ -1128,4 +1131,39 @@ test('a body that has broken off fails when it is read, not when it is cancelled
   const read = await answer()
   expect(read.status).toBe(201)
   await expect(read.text()).rejects.toThrow('reset')
+})
+
+describe('an upload that breaks off is answered, and leaves its key free: at a rejection srvx would exit', () => {
+  const failing = (error: unknown) => ({
+    body: new ReadableStream({ pull: () => Promise.reject(error) }),
+    duplex: 'half' as const,
+  })
+
+  test.each([
+    ['with a key', failing(new Error('aborted')), 408],
+    ['without a key', { ...failing(undefined), headers: {} }, 408],
+    ['at the host’s limit', failing({ status: 413 }), 413],
+    ['where the host gives an empty body', { body: '', signal: AbortSignal.abort() }, 408],
+  ])('%s', async (_, init, status) => {
+    const handle = vi.fn(() => new Response('paid'))
+    const pay = fetchIdempotency(handle, options())
+    expect([(await pay(new Request(post(), init))).status, handle.mock.calls.length]).toEqual([status, 0])
+    expect(await (await pay(post())).text()).toBe('paid')
+  })
+})
+
+test('I41 a stream of objects ends the call, and does not run again', async () => {
+  const handle = vi.fn(() => new Response(ReadableStream.from(Array(9).fill({ row: 1 }))))
+  const pay = fetchIdempotency(handle, { ...options(), onEvent: () => undefined })
+  expect([(await pay(post())).status, (await pay(post())).status, handle.mock.calls.length]).toEqual([200, 500, 1])
+})
+
+test('the first caller gets a body that is cancelled while it is stored, as by the time-out of a fetch on Node 22', async () => {
+  const answer = new Response('paid', { headers: { 'set-cookie': 'cart=' } })
+  const pay = fetchIdempotency(() => answer, {
+    ...options(),
+    onEvent: ({ event }) => event === 'completed' && answer.body?.cancel(),
+  })
+  const first = await pay(post())
+  expect([await first.text(), first.headers.get('set-cookie')]).toEqual(['paid', 'cart='])
 })

@@ -152,6 +152,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
+  if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
 

@@ -1,3 +1,4 @@
+import { isUint8Array } from 'node:util/types'
 import { arityOf, checkOnce, readable } from '../../check.ts'
 import { AlonceError } from '../../errors.ts'
 import { leasesAround } from '../../lease/around.ts'
@@ -5,6 +6,7 @@ import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
 import { type Answering, outlivingClient } from './hang-up.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
+import { brokenOff } from './problem.ts'
 import { asked, type HttpRequest, parsedQuery } from './request.ts'
 
 /**
@@ -33,9 +35,14 @@ export function fetchIdempotency<A extends unknown[]>(
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
-    const seen = asked(await requestOf(request), request, settings.header)
+    if (isTaken(request)) throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
+    // Anybody can break off an upload, and at a rejection some hosts exit.
+    const [body] = await Promise.allSettled([request.body ? bodyOf(request) : Buffer.alloc(0)])
+    if (body.status === 'rejected') return answers.problem(brokenOff(settings, body.reason))
+    const seen = asked(requestOf(request, body.value), request, settings.header)
     // Of a request that has broken off, Hono's adapter gives an empty body. The answer to that must not count for its key.
-    if (seen.key.is === 'given' && request.body && mayBeCut(seen.request)) request.signal?.throwIfAborted()
+    if (seen.key.is === 'given' && request.body && mayBeCut(seen.request) && request.signal?.aborted)
+      return answers.problem(brokenOff(settings))
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
     // All payments would look alike.
     if (isCompared && isEmptied(seen.request)) throw wasRead('Let no parser run before it, such as express.json().')
@@ -47,15 +54,13 @@ export function fetchIdempotency<A extends unknown[]>(
   return Object.defineProperty(idempotent, 'length', { value: Math.max(1, arityOf(handler)) })
 }
 
-/** @throws AlonceError `CONFIG_INVALID` when somebody has read the body */
-async function requestOf(request: Request): Promise<HttpRequest> {
-  if (isTaken(request)) throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
+function requestOf(request: Request, body: Uint8Array): HttpRequest {
   const { pathname, search } = new URL(request.url)
   return {
     method: request.method.toUpperCase(),
     path: pathname,
     query: parsedQuery(search),
-    body: request.body ? await bodyOf(request) : Buffer.alloc(0),
+    body,
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]
@@ -87,7 +92,8 @@ async function bodyOf(original: Request | Response): Promise<Uint8Array> {
   if (original.url || clone === original || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
   // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.
   const chunks: Uint8Array[] = []
-  for await (const chunk of clone.body) chunks.push(typeof chunk === 'string' ? Buffer.from(chunk) : Buffer.concat([chunk]))
+  // Nothing may throw in the loop: that would cancel the clone, which waits for its twin.
+  for await (const chunk of clone.body) chunks.push(typeof chunk === 'string' || isUint8Array(chunk) ? Buffer.from(chunk) : chunk)
   return Buffer.concat(chunks)
 }
 
@@ -160,7 +166,7 @@ function encoded(bytes: Uint8Array): Pick<Kept, 'body' | 'isBase64Encoded'> {
 function replayed(kept: unknown, omitted: ReadonlySet<string>): Response {
   if (!isKept(kept)) {
     const message =
-      'The stored result is no HTTP response, {"statusCode":…,"body":"…"}. Give the operation a name that nothing else uses, or settle it --again.'
+      'The request has run, but its stored result is no HTTP response, {"statusCode":…,"body":"…"}. Keep the operation’s name: under another, all retries would run again. If it was settled by hand, settle it --again; else let the code that stored it answer.'
     throw new AlonceError('RECORD_UNREADABLE', message)
   }
   const headers = new Headers(Object.entries(kept.headers ?? {}).filter(([name]) => !omitted.has(name.toLowerCase())))

@@ -44,9 +44,16 @@ export const badKey = ({ header, statuses, documentationUrl }: HttpSettings, why
     detail: `The header ${header} ${why}. Send 1 to 255 printable characters, such as a UUID.`,
   })
 
+/** `cause`: why the host gives no more of the body. Not 400: an earlier sending may have been handled, and the client must ask again. */
+export function brokenOff({ documentationUrl: type }: HttpSettings, cause?: unknown): Problem {
+  const { status, statusCode = status } = Object(cause)
+  if (statusCode === 413) return problem(413, undefined, { type, detail: 'The body is too large.' })
+  return problem(408, undefined, { type, detail: 'The body has not arrived whole. Send the request again, under the same key.' })
+}
+
 function problem(
   status: number,
-  code: ErrorCode,
+  code: ErrorCode | undefined,
   {
     type,
     detail,
