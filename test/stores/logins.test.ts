@@ -69,6 +69,18 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     expect(await ask(`TABLE ${username}`)).toEqual({ one: 1 })
   })
 
+  test.each(CLIENTS)('I11 %s leaves a connection whose role was made anew', async (client, connected) => {
+    const admin = await askerOf(withPg, serverUrl('postgres'), 60_000)
+    const username = `anew_${client}`
+    const role = `CREATE ROLE ${username} LOGIN; GRANT SELECT ON ${username} TO ${username}`
+    await admin(`CREATE TABLE ${username} AS SELECT 1 AS one; ${role}`)
+    const ask = await askerOf(connected, Object.assign(new URL(serverUrl('postgres')), { username }).href, 60_000)
+    await ask(`TABLE ${username}`)
+    await admin(`DROP OWNED BY ${username}; DROP ROLE ${username}; ${role}`)
+    await expect(ask(`TABLE ${username}`)).rejects.toThrow('permission denied')
+    expect(await ask(`TABLE ${username}`)).toEqual({ one: 1 })
+  })
+
   test('I11 postgres goes back to its connections after a request that was only slow, if new logins are refused', async () => {
     const admin = await askerOf(withPg, serverUrl('postgres'), 60_000)
     await admin('CREATE ROLE slow_once LOGIN')

@@ -259,6 +259,7 @@ function withoutValues(error: unknown): unknown {
 
 const READ_ONLY = '25006'
 const NO_TABLE = '42P01'
+const DENIED = '42501'
 
 /** What a former primary says after a failover. Where all is serializable it refuses sooner, with the code of any unsupported feature. */
 function isReadOnly(error: unknown): boolean {
@@ -266,8 +267,8 @@ function isReadOnly(error: unknown): boolean {
   return code === READ_ONLY || (code === '0A000' && routine === 'GetSerializableTransactionSnapshot')
 }
 
-/** A new connection may fare better: an old one keeps its server, and its `search_path`. */
-export const isAstray = (error: unknown): boolean => isReadOnly(error) || Object(error).code === NO_TABLE
+/** A new connection may fare better: an old one keeps its server, its role and its `search_path`. */
+export const isAstray = (error: unknown): boolean => isReadOnly(error) || [NO_TABLE, DENIED].includes(Object(error).code)
 
 type Fields = { readonly [field: string]: unknown }
 
