@@ -43,6 +43,10 @@ test('the systemd units serve from their state directory, and save a backup', as
   expect(running.out).not.toContain(SECRET)
 })
 
+test('systemd does not give up on the server: by default it does after five starts in ten seconds', () => {
+  expect(fileOf('alonce.service').split('[Service]')[0]).toMatch(/^StartLimitIntervalSec=0$/m)
+})
+
 test('the Compose file serves from its volume, and is healthy', async () => {
   const { here, env } = await machine()
   const { command, environment, volumes, healthcheck } = parse(fileOf('compose.yaml')).services.alonce
