@@ -32,7 +32,7 @@ export const misnamed = (own: string, given: string): MemberFailure =>
 export const identityMissing = (file: string): MemberFailure =>
   new MemberFailure(
     'IDENTITY_MISSING',
-    `This folder has a log, but its file "${file}" is gone. Nothing was changed. Put the file back, or restore a backup into an empty folder.`,
+    `This folder has a log, but its file "${file}" is gone. Nothing was changed. Put the file back, or replace this member: alonce members replace. Restore a backup only if no other member has the data: all that is newer would run again.`,
   )
 
 export const restoreUnfinished = (): MemberFailure =>

@@ -230,7 +230,7 @@ const tooLarge = (key: RecordKey, bytes: number): AlonceError =>
 const damaged = (key: RecordKey, found: string): AlonceError =>
   new AlonceError(
     'RECORD_UNREADABLE',
-    `A stored result or checkpoint of "${key}" is damaged (${found}). Nothing was run. Find out what was done, then forget the record.`,
+    `A stored result or checkpoint of "${key}" is damaged (${found}). That work was done. Restore its items: to forget the record would run it again.`,
     { key },
   )
 

@@ -343,8 +343,6 @@ describe.skipIf(dynamodbMissing)('what lies in the table is not trusted', () => 
     await shared.plant(lock, { ...ours, sv: { N: '2' } })
     await expect(store.read(lock)).rejects.toThrow(/schema version 2, .* knows 1\. .* update this program/)
     await shared.plant(lock, { name: { S: 'Smith' } })
-    await expect(store.read(lock)).rejects.toThrow(
-      /another program writes into this namespace\. .* Look at the item, then repair/,
-    )
+    await expect(store.read(lock)).rejects.toThrow(/another program writes into this namespace\. Repair the item/)
   })
 })

@@ -92,7 +92,7 @@ describe.skipIf(dynamodbMissing)('results on DynamoDB', () => {
     await replayed(store, body)
     await shared.remove(key, partKey(body, 1))
     await expect(begin(store, 'C')).rejects.toMatchObject({ code: 'RECORD_UNREADABLE', key })
-    await expect(begin(store, 'C')).rejects.toThrow(/1 of 2 parts, .* Nothing was run/)
+    await expect(begin(store, 'C')).rejects.toThrow(/1 of 2 parts, .* That work was done/)
     expect((await shared.items(key)).get('head')).toMatchObject({ s: { S: 'C' }, o: { S: 'A' } })
   })
 
