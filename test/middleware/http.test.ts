@@ -5,7 +5,7 @@ import { setImmediate } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import middy from '@middy/core'
 import { acquireLock, currentOperation, makeLocked, withIdempotency, withLock } from 'alonce'
-import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency } from 'alonce/http'
+import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency, isFinalStatus } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import type { APIGatewayProxyEventV2 } from 'aws-lambda'
 import { Hono } from 'hono'
@@ -1143,6 +1143,7 @@ describe('an upload that breaks off is answered, and leaves its key free: at a r
     ['with a key', failing(new Error('aborted')), 408],
     ['without a key', { ...failing(undefined), headers: {} }, 408],
     ['at the host’s limit', failing({ status: 413 }), 413],
+    ['where the host gives a part', { headers: { ...sent.headers, 'content-length': '9' }, signal: AbortSignal.abort() }, 408],
     ['where the host gives an empty body', { body: '', signal: AbortSignal.abort() }, 408],
   ])('%s', async (_, init, status) => {
     const handle = vi.fn(() => new Response('paid'))
@@ -1166,4 +1167,34 @@ test('the first caller gets a body that is cancelled while it is stored, as by t
   })
   const first = await pay(post())
   expect([await first.text(), first.headers.get('set-cookie')]).toEqual(['paid', 'cart='])
+})
+
+test('a hang-up is withheld also behind a proxy that remembers what was read, as the mount of h3 makes', async () => {
+  const read = new Map<PropertyKey, unknown>()
+  const request = new Proxy(new Request(post(), { signal: AbortSignal.abort() }), {
+    get(target, name) {
+      const value = read.get(name) ?? Reflect.get(target, name)
+      read.set(name, value)
+      return value?.bind?.(target) ?? value
+    },
+    set(target, name, value) {
+      read.delete(name)
+      return Reflect.set(target, name, value)
+    },
+  })
+  const answer = await fetchIdempotency(({ signal }) => Response.json(signal.aborted), options())(request)
+  expect([await answer.json(), request.signal.aborted]).toEqual([false, true])
+})
+
+test('with the guide’s storeWhen, If-Match can be checked within: a success is replayed, a 412 and a 503 are not', async () => {
+  let [version, isUp] = [1, false]
+  const debit = ({ headers }: Request) => {
+    if (!isUp) return new Response(null, { status: 503 })
+    return headers.get('if-match') === `${version}` ? Response.json(++version) : new Response(null, { status: 412 })
+  }
+  const pay = fetchIdempotency(debit, { ...options(), storeWhen: (status) => isFinalStatus(status) && status !== 412 })
+  const send = async (tag: string) => (await pay(post('{}', { 'if-match': tag }))).status
+  expect(await send('1')).toBe(503)
+  isUp = true
+  expect([await send('0'), await send('1'), await send('1'), version]).toEqual([412, 200, 200, 2])
 })

@@ -40,7 +40,7 @@ export function fetchIdempotency<A extends unknown[]>(
     const [body] = await Promise.allSettled([request.body ? bodyOf(request) : Buffer.alloc(0)])
     if (body.status === 'rejected') return answers.problem(brokenOff(settings, body.reason))
     const seen = asked(requestOf(request, body.value), request, settings.header)
-    // Of a request that has broken off, Hono's adapter gives an empty body. The answer to that must not count for its key.
+    // Of a request that has broken off, some adapters give a part, or nothing. The answer to that must not count for its key.
     if (seen.key.is === 'given' && request.body && mayBeCut(seen.request) && request.signal?.aborted)
       return answers.problem(brokenOff(settings))
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
@@ -70,7 +70,8 @@ function requestOf(request: Request, body: Uint8Array): HttpRequest {
 
 const isTaken = (message: Request | Response): boolean => message.bodyUsed || message.body?.locked === true
 
-const mayBeCut = ({ body, header }: HttpRequest): boolean => body.length === 0 && header('content-length')[0] !== '0'
+/** Or an adapter has encoded it anew: so this alone refuses nothing. */
+const mayBeCut = ({ body, header }: HttpRequest): boolean => body.length < Number(header('content-length')[0] ?? 1)
 
 /** A `Request` of these two methods never has a body. */
 const isEmptied = ({ method, body, header }: HttpRequest): boolean =>

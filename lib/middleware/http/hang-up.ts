@@ -21,6 +21,8 @@ export async function outlivingClient(request: Request, timer: Timer, answer: An
     const grace = new Grace(signal, timer)
     graces.push(grace)
     Reflect.defineProperty(request, 'signal', { value: grace.signal, configurable: true, writable: true })
+    // A proxy of h3 remembers what was read, until it is assigned.
+    Reflect.set(request, 'signal', grace.signal)
   }
   standIn()
   try {
@@ -32,6 +34,7 @@ export async function outlivingClient(request: Request, timer: Timer, answer: An
   } finally {
     // Otherwise another wrapped handler is at work on this request.
     if (request.signal === graces.at(-1)?.signal) {
+      Reflect.set(request, 'signal', signal)
       if (own) Reflect.defineProperty(request, 'signal', own)
       else Reflect.deleteProperty(request, 'signal')
     }

@@ -1,3 +1,3 @@
 export { fetchIdempotency } from './fetch.ts'
 export { type HttpAnswer, httpIdempotency } from './lambda.ts'
-export type { HttpIdempotencyOptions, ProblemStatuses } from './options.ts'
+export { type HttpIdempotencyOptions, isFinalStatus, type ProblemStatuses } from './options.ts'

@@ -142,7 +142,9 @@ const NEVER_STORED = ['set-cookie', 'transfer-encoding', 'connection', 'keep-ali
 
 /** An answer that depends on the caller's permissions or on the moment may be another one next time. */
 const PASSING: ReadonlySet<number> = new Set([401, 403, 407, 408, 409, 423, 425, 429, 499])
-const isFinal = (statusCode: number): boolean => statusCode < 500 && !PASSING.has(statusCode)
+
+/** The default of `storeWhen`, to build on: `(status) => isFinalStatus(status) && status !== 412`. */
+export const isFinalStatus = (statusCode: number): boolean => statusCode < 500 && !PASSING.has(statusCode)
 
 /** Whether it reads a member that no number has. */
 function readsResponse(storeWhen: (statusCode: number) => boolean): boolean {
@@ -153,7 +155,7 @@ function readsResponse(storeWhen: (statusCode: number) => boolean): boolean {
 
 /** The handler has run when this is asked: a judge that throws must not make it run again. */
 function judge(given: HttpIdempotencyOptions<unknown>['storeWhen']): (statusCode: number) => boolean {
-  if (!given) return isFinal
+  if (!given) return isFinalStatus
   const answers = Object.keys(STATUS_CODES).map((status) => readable(() => ({ stores: unrejected(given(Number(status))) })))
   // Elsewhere it is a function of the result. Such a one refuses every number, and each repetition would run.
   if (answers.every((answer) => answer && !answer.stores))
@@ -165,5 +167,5 @@ function judge(given: HttpIdempotencyOptions<unknown>['storeWhen']): (statusCode
       'storeWhen',
       'returns undefined for some statuses. Return true or false for each: (status) => status < 400.',
     )
-  return (statusCode) => askHook('storeWhen', () => given(statusCode), isFinal(statusCode))
+  return (statusCode) => askHook('storeWhen', () => given(statusCode), isFinalStatus(statusCode))
 }
