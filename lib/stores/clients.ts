@@ -86,7 +86,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('postgres').catch(ifMissing('postgres'))
   if (!found) return undefined
-  const { isFromReplica, isAstray } = await import('./postgres/client.ts')
+  const { isFromReplica, isAstray, isDenied } = await import('./postgres/client.ts')
   const seconds = timeoutMs / 1000
   const connect = () =>
     found.default(url, {
@@ -113,8 +113,12 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
     const answered = asked.unsafe(text, values).finally(systemRuntime.timer.after(timeoutMs, onSlow, 'background'))
     answered.then(
       ([answer]) => isFromReplica(answer) && pool.replace(asked),
-      // What the server has not said may be a certificate's fault, and only a new pool reads those again.
-      (error) => (isAstray(error) ? pool.replace(asked) : error?.severity === undefined && pool.renew(asked)),
+      (error) => {
+        if (isAstray(error)) pool.replace(asked)
+        else if (isDenied(error)) pool.tryAnother(asked)
+        // What the server has not said may be a certificate's fault, and only a new pool reads those again.
+        else if (error?.severity === undefined) pool.renew(asked)
+      },
     )
     return answered
   }
@@ -166,12 +170,16 @@ class ReplacedPool {
     for (const sql of [old, next]) sql.unsafe('SELECT 1').then(() => answering.add(sql), ignore)
   }
 
-  /** If there are new certificates. Leaves the old pool only for one that answers: it may have working connections. */
+  /** If there are new certificates. */
   renew(old: Sql): void {
     const nowMs = systemRuntime.clock.monotonic()
     if (nowMs < this.#readAtMs) return
     this.#readAtMs = nowMs + READ_PAUSE_MS
-    if (this.#certificates.get(old) === this.#maker.certificates()) return
+    if (this.#certificates.get(old) !== this.#maker.certificates()) this.tryAnother(old)
+  }
+
+  /** Leaves the old pool only for one that answers: it may have working connections. */
+  tryAnother(old: Sql): void {
     const next = this.#tryBeside(old, () => this.current)
     next?.unsafe('SELECT 1').then(() => {
       if (this.#tried === next && !this.#isClosed) this.current = next

@@ -78,7 +78,21 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     await ask(`TABLE ${username}`)
     await admin(`DROP OWNED BY ${username}; DROP ROLE ${username}; ${role}`)
     await expect(ask(`TABLE ${username}`)).rejects.toThrow('permission denied')
-    expect(await ask(`TABLE ${username}`)).toEqual({ one: 1 })
+    await expect.poll(() => ask(`TABLE ${username}`)).toEqual({ one: 1 })
+  })
+
+  test('I11 postgres keeps a connection that was denied a table, if new logins are refused', async () => {
+    const admin = await askerOf(withPg, serverUrl('postgres'), 60_000)
+    await admin('CREATE ROLE denied_once LOGIN')
+    const ask = await askerOf(
+      withPostgres,
+      Object.assign(new URL(serverUrl('postgres')), { username: 'denied_once' }).href,
+      60_000,
+    )
+    const session = await ask('SELECT pg_backend_pid()')
+    await admin('ALTER ROLE denied_once NOLOGIN')
+    await expect(ask('TABLE pg_authid')).rejects.toThrow('permission denied')
+    expect(await ask('SELECT pg_backend_pid()')).toEqual(session)
   })
 
   test('I11 postgres goes back to its connections after a request that was only slow, if new logins are refused', async () => {

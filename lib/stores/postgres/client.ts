@@ -259,7 +259,6 @@ function withoutValues(error: unknown): unknown {
 
 const READ_ONLY = '25006'
 const NO_TABLE = '42P01'
-const DENIED = '42501'
 
 /** What a former primary says after a failover. Where all is serializable it refuses sooner, with the code of any unsupported feature. */
 function isReadOnly(error: unknown): boolean {
@@ -267,8 +266,11 @@ function isReadOnly(error: unknown): boolean {
   return code === READ_ONLY || (code === '0A000' && routine === 'GetSerializableTransactionSnapshot')
 }
 
-/** A new connection may fare better: an old one keeps its server, its role and its `search_path`. */
-export const isAstray = (error: unknown): boolean => isReadOnly(error) || [NO_TABLE, DENIED].includes(Object(error).code)
+/** A new connection may fare better: an old one keeps its server, and its `search_path`. */
+export const isAstray = (error: unknown): boolean => isReadOnly(error) || Object(error).code === NO_TABLE
+
+/** A connection keeps its role too, though that may have been made anew. */
+export const isDenied = (error: unknown): boolean => Object(error).code === '42501'
 
 type Fields = { readonly [field: string]: unknown }
 
