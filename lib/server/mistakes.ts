@@ -40,6 +40,13 @@ export function certificateError(cause: unknown): AlonceError {
   )
 }
 
+/** As a wrong option, so that systemd does not start it again: at some start, nobody would be there to turn it away. */
+export class WrongFolderError extends AlonceError {
+  constructor(message: string) {
+    super('CONFIG_INVALID', message, { option: 'data' })
+  }
+}
+
 export function folderError(data: string, cause: unknown): AlonceError {
   if (isAlonceError(cause)) return cause
   const code = String(codeOf(cause))
@@ -53,6 +60,7 @@ export function folderError(data: string, cause: unknown): AlonceError {
   if (/^E[A-Z]+$/.test(code))
     return configInvalid('data', `is ${data}, which is no folder that this user can write to (${code}).`)
   const message = `${data}: ${cause instanceof Error ? cause.message : String(cause)}`
+  if (code === 'MEMBER_REMOVED') return new WrongFolderError(message)
   return code === 'LOG_FAILED' ? unavailable(message) : new AlonceError('STORE_SCHEMA', message, { cause })
 }
 

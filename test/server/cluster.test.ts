@@ -93,9 +93,9 @@ describe('each mistake has its sentence', () => {
     const data = newFolder()
     cpSync(b.data, data, { recursive: true })
     await (await member(b)).running.prints(/serves/)
-    expect((await (await member({ name: 'b', data })).running.ended()).err).toContain(
-      `belongs to member b, and ${b.address} is running with it`,
-    )
+    const copy = await (await member({ name: 'b', data })).running.ended()
+    expect(copy.err).toContain(`belongs to member b, and ${b.address} is running with it`)
+    expect([copy.status, (await moved.running.ended()).status]).toEqual([2, 2])
     expect(await statusOf(a)).toMatchObject({ status: 'ready' })
   })
 
@@ -145,7 +145,7 @@ describe('each mistake has its sentence', () => {
     await expect.poll(() => statusOf(emptied)).toMatchObject({ status: 'ready', records: 1 })
     expect(await votersAt(emptied)).toBe('a b c')
     expect(await alonce(['members', 'remove', 'c', '--store', `raft://${b.address}`, '--yes'])).toMatchObject({ status: 0 })
-    expect(await c.running.ended()).toMatchObject({ status: 1, err: expect.stringContaining('Member c was removed') })
+    expect(await c.running.ended()).toMatchObject({ status: 2, err: expect.stringContaining('Member c was removed') })
     expect(await pay(store, 'second')).toBe('first')
   })
 

@@ -65,5 +65,6 @@ test('R1 a majority that was taken for lost comes back after a recovery, and sto
   await (await member(a)).running.prints(/grants nothing/)
   for (const { running } of [b, c]) running.signal('SIGCONT')
   for (const { running } of [b, c])
-    expect(await running.ended()).toMatchObject({ status: 1, err: expect.stringContaining('Both would grant the same locks') })
+    expect(await running.ended()).toMatchObject({ status: 2, err: expect.stringContaining('Both would grant the same locks') })
+  expect(await (await member(b)).running.ended()).toMatchObject({ status: 2 })
 })

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { resolve } from 'node:path'
 import { systemRuntime } from '../../runtime.ts'
+import { WrongFolderError } from '../../server/mistakes.ts'
 import { type ServerEvent, type ServerSettings, serverSettings } from '../../server/options.ts'
 import { recoverFolder } from '../../server/recover.ts'
 import { type Restored, restoreBackup } from '../../server/restore.ts'
@@ -44,7 +45,8 @@ export async function serve(session: Session, options: ServeOptions): Promise<nu
     const server = await startServer(settings, report, stop.signal)
     session.print({ event: 'serving', address: server.address, ...server.status }, greeting(server, settings))
     void signalled.then(server.stop)
-    if (await server.ended) return STATUS.failed
+    const failure = await server.ended
+    if (failure) return failure instanceof WrongFolderError ? STATUS.usage : STATUS.failed
   } catch (error) {
     if (!stop.signal.aborted) throw error
   } finally {

@@ -1,12 +1,11 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
-import { AlonceError } from '../../errors.ts'
 import { type FolderIdentity, IDENTITY_FILE, readIdentity } from '../../raft/group/identity-file.ts'
 import { addressesOf, type Hello } from '../../raft/group/peers.ts'
 import { type GroupRecord, newer } from '../../raft/group/record.ts'
 import type { Disk } from '../../raft/log/disk.ts'
 import { endpointAt, get } from '../../stores/raft/endpoint.ts'
-import { otherCluster, superseded, twin } from '../mistakes.ts'
+import { otherCluster, superseded, twin, WrongFolderError } from '../mistakes.ts'
 import { callOnce, HELLO_PATH } from './hello.ts'
 import type { Transport } from './transport.ts'
 
@@ -60,7 +59,7 @@ export async function checkFolder(
   const { clusterId, members } = seat.group
   const running = await survey(transport, seat.group, own.address)
   const original = running.find((other) => other.diskId === diskId)
-  if (original) throw new AlonceError('STORE_UNAVAILABLE', twin(own.data, original))
+  if (original) throw new WrongFolderError(twin(own.data, original))
   for (const other of running) refuseSuccessor(other.address, other, clusterId)
   const records = running.flatMap(({ group }) => (group?.clusterId === clusterId ? [group] : []))
   if (records.length > 0) return records.reduce(newer)
@@ -70,7 +69,7 @@ export async function checkFolder(
   const names = running.filter((other) => other.diskId === foreign.diskId).map(({ address }) => address)
   if (!foreign.group?.restoredFrom && members.some((other) => names.includes(other.address) && other.diskId !== diskId))
     await callOnce(transport.endpointAt(foreign.address), { name, diskId, address: own.address, listed: [], group: seat.group })
-  throw new AlonceError('STORE_SCHEMA', otherCluster(foreign, clusterId))
+  throw new WrongFolderError(otherCluster(foreign, clusterId))
 }
 
 /** Members that were taken for lost may come back as a majority. @throws AlonceError if one that is silent has gone on without them */
@@ -82,5 +81,5 @@ export async function refuseSuperseded(transport: Transport, { clusterId, member
 }
 
 function refuseSuccessor(address: string, hello: Hello | undefined, clusterId: string): void {
-  if (hello?.group?.restoredFrom === clusterId) throw new AlonceError('STORE_SCHEMA', superseded(address))
+  if (hello?.group?.restoredFrom === clusterId) throw new WrongFolderError(superseded(address))
 }
