@@ -5,13 +5,22 @@ import { memoryStore } from 'alonce/memory'
 import { expect, test } from 'vitest'
 
 const guide = readFileSync(new URL('../../docs/guides/effects.md', import.meta.url), 'utf8')
-const RESERVE = /`(UPDATE orders [^`]+)`/.exec(guide)?.[1] ?? ''
+const [RESERVE = '', RELEASE = ''] = guide.match(/UPDATE orders [^`]+/g) ?? []
+const ORDERS = "CREATE TABLE orders AS SELECT 'o1' AS id, 'open' AS status, NULL AS payment"
+
+test('the guide’s release lets the next payment in, and when it is repeated, no third', () => {
+  using shop = new DatabaseSync(':memory:')
+  shop.exec(ORDERS)
+  const send = (sql: string, key: string) => shop.prepare(sql).run({ id: 'o1', key }).changes
+  expect([send(RESERVE, 'p1'), send(RELEASE, 'p1'), send(RESERVE, 'p2')]).toEqual([1, 1, 1])
+  expect([send(RELEASE, 'p1'), send(RESERVE, 'p3')]).toEqual([0, 0])
+})
 
 test.each(['reserve', 'charge', 'ship', 'close'])(
   'the guide’s reservation lets only its own payment finish the order, after the answer to "%s" was lost',
   async (failing) => {
     using shop = new DatabaseSync(':memory:')
-    shop.exec("CREATE TABLE orders AS SELECT 'o1' AS id, 'open' AS status, NULL AS payment")
+    shop.exec(ORDERS)
     const [store, provider, lost] = [memoryStore(), new Map<string, string>(), new Set([failing])]
     const pay = (key: string) =>
       withIdempotency({ store, operation: 'pay', key }, async ({ checkpoint, downstreamKey }) => {
