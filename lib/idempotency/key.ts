@@ -32,7 +32,7 @@ export const isAccident = (key: string): boolean =>
   ACCIDENT.test(key) || key.includes(PROMISE) || key === 'None' || key === '<nil>'
 
 /** A template that nobody has filled in: `$owner`, `$(uuidgen)`, `{key}`, `{{$guid}}`. Ids are longer, or have digits. */
-const TEMPLATE = /^(?:\$[a-z_]{1,16}|(?:\$\(|[$#]?\{+)(?:[a-z_.$( ]|4(?=\()){1,24}[) ]*[)}]+)$/i
+const TEMPLATE = /^(?:\$[a-z_]{1,16}|(?:\$\(|[$#]?\{+)(?:[a-z_.$( -]|\d(?=\()){1,24}[) ]*[)}]+)$/i
 
 /** For what must be new each time: also the nil UUID, which C# and Go give to whoever forgets to make one. */
 export const isNoId = (id: string): boolean => isAccident(id) || TEMPLATE.test(id) || /^0{8}(-?0{4}){6}$/.test(id)

@@ -1153,6 +1153,14 @@ describe('an upload that breaks off is answered, and leaves its key free: at a r
   })
 })
 
+test('a request that the host can’t make is answered, and a warning tells the cause once, without its URL', async () => {
+  using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const lazy = Object.defineProperty(post(), 'body', { get: () => new Request('http://ann:hunter2@shop/').body })
+  const pay = fetchIdempotency(() => expect.unreachable(), options())
+  expect([(await pay(lazy)).status, (await pay(lazy)).status]).toEqual([408, 408])
+  expect(warned.mock.calls).toEqual([[expect.stringMatching(/includes credentials$/)]])
+})
+
 test('I41 a stream of objects ends the call, and does not run again', async () => {
   const handle = vi.fn(() => new Response(ReadableStream.from(Array(9).fill({ row: 1 }))))
   const pay = fetchIdempotency(handle, { ...options(), onEvent: () => undefined })

@@ -1,6 +1,7 @@
 import { isUint8Array } from 'node:util/types'
 import { arityOf, checkOnce, readable } from '../../check.ts'
 import { AlonceError } from '../../errors.ts'
+import { emitWarning } from '../../events.ts'
 import { leasesAround } from '../../lease/around.ts'
 import { findContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
@@ -35,11 +36,15 @@ export function fetchIdempotency<A extends unknown[]>(
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
-    if (isTaken(request)) throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
-    // Anybody can break off an upload, and at a rejection some hosts exit.
-    const [body] = await Promise.allSettled([request.body ? bodyOf(request) : Buffer.alloc(0)])
-    if (body.status === 'rejected') return answers.problem(brokenOff(settings, body.reason))
-    const seen = asked(requestOf(request, body.value), request, settings.header)
+    if (readable(() => isTaken(request)))
+      throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
+    // Anybody can break off an upload, or send a URL that is none, and at a rejection some hosts exit.
+    const [read] = await Promise.allSettled([requestOf(request)])
+    if (read.status === 'rejected') {
+      warnOfUnread(read.reason)
+      return answers.problem(brokenOff(settings, read.reason))
+    }
+    const seen = asked(read.value, request, settings.header)
     // Of a request that has broken off, some adapters give a part, or nothing. The answer to that must not count for its key.
     if (seen.key.is === 'given' && request.body && mayBeCut(seen.request) && request.signal?.aborted)
       return answers.problem(brokenOff(settings))
@@ -54,13 +59,24 @@ export function fetchIdempotency<A extends unknown[]>(
   return Object.defineProperty(idempotent, 'length', { value: Math.max(1, arityOf(handler)) })
 }
 
-function requestOf(request: Request, body: Uint8Array): HttpRequest {
+const MAX_CAUSES = 20
+const causesTold = /* @__PURE__ */ new Set<string>()
+
+/** It may be the server's own mistake. Only the first words: a URL may follow. */
+function warnOfUnread(error: unknown): void {
+  const cause = /^(?:[a-z]+:? )*[a-z]+(?=:? |[.,]|$)/i.exec(`${Object(error).message}`.slice(0, 100))?.[0] ?? 'unknown'
+  if (causesTold.has(cause) || causesTold.size >= MAX_CAUSES) return
+  causesTold.add(cause)
+  emitWarning(`alonce: a request could not be read, and was refused. Each cause is told once: ${cause}`)
+}
+
+async function requestOf(request: Request): Promise<HttpRequest> {
   const { pathname, search } = new URL(request.url)
   return {
     method: request.method.toUpperCase(),
     path: pathname,
     query: parsedQuery(search),
-    body,
+    body: request.body ? await bodyOf(request) : Buffer.alloc(0),
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]

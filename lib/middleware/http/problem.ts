@@ -48,7 +48,7 @@ export const badKey = ({ header, statuses, documentationUrl }: HttpSettings, why
 export function brokenOff({ documentationUrl: type }: HttpSettings, cause?: unknown): Problem {
   const { status, statusCode = status } = Object(cause)
   if (statusCode === 413) return problem(413, undefined, { type, detail: 'The body is too large.' })
-  return problem(408, undefined, { type, detail: 'The body has not arrived whole. Send the request again, under the same key.' })
+  return problem(408, undefined, { type, detail: 'The request could not be read whole. Send it again, under the same key.' })
 }
 
 function problem(
