@@ -291,6 +291,14 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
+  test.skipIf(serverMissing('postgres'))('PostgreSQL: a role without rights is no fault of the network', async () => {
+    const [username, client] = [name(), new pg.Pool({ connectionString: serverUrl('postgres') })]
+    onTestFinished(() => client.end())
+    await client.query(`${postgresTable(username)}; CREATE ROLE ${username} LOGIN`)
+    const url = Object.assign(new URL(serverUrl('postgres')), { username, search: `table=${username}` })
+    expect(JSON.stringify(await wrongWith(url.href))).toContain('The role needs SELECT')
+  })
+
   test.skipIf(serverMissing('postgres'))('PostgreSQL: a replica, also with the role of an application', async () => {
     const server = await startPostgres()
     onTestFinished(() => server.stop())

@@ -42,7 +42,13 @@ export function connect(options: ConnectionOptions): Connection {
   }
   const bounds = { requestTimeoutMs: REQUEST_MS, totalTimeoutMs: TOTAL_MS }
   const store = dynamodbStore({ tableName, namespace, clientConfig, ...bounds })
-  const requestHandler = { connectionTimeout: REQUEST_MS, requestTimeout: REQUEST_MS, throwOnRequestTimeout: true }
+  // `requestTimeout` ends with the headers.
+  const requestHandler = {
+    connectionTimeout: REQUEST_MS,
+    socketTimeout: REQUEST_MS,
+    requestTimeout: REQUEST_MS,
+    throwOnRequestTimeout: true,
+  }
   const client = new DynamoDBClient({ ...clientConfig, requestHandler })
   const clock = new TableClock(systemRuntime.clock, CLOCK_GUARD_MS)
   return { store, client, clock, runtime: systemRuntime, tableName: tableName ?? '', namespace }

@@ -107,7 +107,8 @@ export async function postgresFindings({ client, table = 'alonce' }: Postgres): 
   const [server = {}] = await ask(SERVER, [table])
   const about = [...serverFindings(server), tableFinding(server, table), ...(await namesakeFindings(ask, table))]
   if (server['found'] === null) return about
-  return [...about, ...(await tableFindings(ask, table, server['sees'] === 'true'))]
+  const within = await tableFindings(ask, table, server['sees'] === 'true').catch((error) => Promise.reject(failure(error)))
+  return [...about, ...within]
 }
 
 function serverFindings(server: Answer): readonly Finding[] {
