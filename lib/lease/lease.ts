@@ -73,7 +73,7 @@ export class Lease {
   #sentAtMs = 0
   #cancelTimer: (() => void) | undefined
   #isPaused = false
-  /** It is renewed in a pause too. */
+  /** It is renewed beside its completion, in a pause too. A refusal is no news then: an earlier sending may have been applied. */
   #isKept = false
   #isOverdue = false
   #end: LeaseEnd | undefined
@@ -235,9 +235,9 @@ export class Lease {
 
   /** For the store that completes it: the lease goes on while large values are sent, which may take longer than it lasts. */
   readonly onUpload = (isUnderWay: boolean): void => {
-    // Still a pause: an earlier sending may have completed the record.
     this.#isKept = isUnderWay
-    this.#arm(this.#now())
+    if (isUnderWay) this.resume()
+    else this.pause()
   }
 
   /** What the code has returned is still being read, with this signal perhaps: it does not abort any more, unless it has by now. */
@@ -300,7 +300,7 @@ export class Lease {
   #take(reply: Renewal, timing: Timing): void {
     if (this.#end) return
     if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {
-      if (!this.#isPaused) throw this.lose(reply.outcome)
+      if (!this.#isPaused && !this.#isKept) throw this.lose(reply.outcome)
       this.#letGo()
       return
     }

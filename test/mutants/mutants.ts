@@ -395,7 +395,7 @@ const bugs = {
     },
     {
       name: 'a late answer to a renewal counts for the end of the lease',
-      find: "if (this.#end) return\n    if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {\n      if (!this.#isPaused) throw",
+      find: "if (this.#end) return\n    if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {\n      if (!this.#isPaused && !this.#isKept) throw",
       replace: "if (reply.outcome === 'lost' || reply.outcome === 'uncertain') {\n      if (true as boolean) throw",
     },
     {

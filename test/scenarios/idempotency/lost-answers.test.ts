@@ -50,6 +50,21 @@ describe.each(backends)('lost answers on $name', (backend) => {
     expect([a.named('lost').length, a.named('completed').length]).toEqual([0, 1])
   })
 
+  test('I17 but a lease that expires during an upload does', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const execute: typeof a.store.execute = async (command, given) => {
+      if (command.type === 'once.complete') {
+        a.wire.cut()
+        given?.onUpload?.(true)
+        await sleep(a.store.runtime.timer, 2 * LEASE)
+      }
+      return a.store.execute(command, given)
+    }
+    await s.world.run(withIdempotency({ ...options(a), leaseMs: LEASE, store: { ...a.store, execute } }, () => 'paid'))
+    expect(a.named('lost')).toMatchObject([{ reason: 'expired' }])
+  })
+
   test('I8 a late duplicate of the begin revives nothing', async () => {
     const s = await stage(backend)
     const a = s.actor()
