@@ -95,7 +95,8 @@ describe('each mistake has its sentence', () => {
     await (await member(b)).running.prints(/serves/)
     const copy = await (await member({ name: 'b', data })).running.ended()
     expect(copy.err).toContain(`belongs to member b, and ${b.address} is running with it`)
-    expect([copy.status, (await moved.running.ended()).status]).toEqual([2, 2])
+    // Of two clusters, the one that starts later may be the right one: systemd must try again.
+    expect([copy.status, (await moved.running.ended()).status]).toEqual([2, 1])
     expect(await statusOf(a)).toMatchObject({ status: 'ready' })
   })
 

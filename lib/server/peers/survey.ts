@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
+import { AlonceError } from '../../errors.ts'
 import { type FolderIdentity, IDENTITY_FILE, readIdentity } from '../../raft/group/identity-file.ts'
 import { addressesOf, type Hello } from '../../raft/group/peers.ts'
 import { type GroupRecord, newer } from '../../raft/group/record.ts'
@@ -69,7 +70,7 @@ export async function checkFolder(
   const names = running.filter((other) => other.diskId === foreign.diskId).map(({ address }) => address)
   if (!foreign.group?.restoredFrom && members.some((other) => names.includes(other.address) && other.diskId !== diskId))
     await callOnce(transport.endpointAt(foreign.address), { name, diskId, address: own.address, listed: [], group: seat.group })
-  throw new WrongFolderError(otherCluster(foreign, clusterId))
+  throw new AlonceError('STORE_SCHEMA', otherCluster(foreign, clusterId))
 }
 
 /** Members that were taken for lost may come back as a majority. @throws AlonceError if one that is silent has gone on without them */
