@@ -209,6 +209,24 @@ describe('the signal that a handler gets in place of its client’s', () => {
     expect(undo).not.toHaveBeenCalled()
   })
 
+  test('does not abort while the answer is being stored', async () => {
+    const [world, undo] = [new World(), vi.fn()]
+    const runtime = world.client()
+    const store = memoryStore({ runtime })
+    const execute = store.execute.bind(store)
+    vi.spyOn(store, 'execute').mockImplementation(async (command) => {
+      if (command.type === 'once.complete') await sleep(runtime.timer, 4000)
+      return execute(command)
+    })
+    const slow = async ({ signal }: Request) => {
+      signal.addEventListener('abort', undo)
+      await sleep(runtime.timer, 118_000)
+      return new Response('paid')
+    }
+    await world.run(fetchIdempotency(slow, { ...options(), store })(new Request(post(), { signal: AbortSignal.abort() })))
+    expect(undo).not.toHaveBeenCalled()
+  })
+
   test('L1 follows the signal of a lock at once', async () => {
     const lock = await acquireLock({ store: memoryStore(), key: 'account' })
     const pay = fetchIdempotency(({ signal }) => lock.release().then(() => Response.json(signal.aborted)), options())
@@ -898,6 +916,16 @@ test('I41 clones live as long as the bodies that they are of: some versions of N
   expect([await request.text(), await response.text()]).toEqual(['{}', 'paid'])
 })
 
+test('I41 so does the original, of which a middleware keeps only the body', async () => {
+  const [original, body] = await fetchIdempotency(
+    () => new Response('paid'),
+    options(),
+  )(post()).then((response) => [new WeakRef(response), response.body] as const)
+  await setImmediate()
+  collectGarbage()
+  expect([original.deref()?.status, await new Response(body).text()]).toEqual([200, 'paid'])
+})
+
 test('I52 work in the stream of a response still hears that its time is over', async () => {
   const world = new World()
   const client = world.client()
@@ -1159,6 +1187,12 @@ test('a request that the host can’t make is answered, and a warning tells the 
   const pay = fetchIdempotency(() => expect.unreachable(), options())
   expect([(await pay(lazy)).status, (await pay(lazy)).status]).toEqual([408, 408])
   expect(warned.mock.calls).toEqual([[expect.stringMatching(/includes credentials$/)]])
+})
+
+test('a body that the host has given up at a hang-up is no mistake of the server’s', async () => {
+  const request = new Request(post(), { signal: AbortSignal.abort() })
+  await request.body?.cancel()
+  expect((await fetchIdempotency(() => expect.unreachable(), options())(request)).status).toBe(408)
 })
 
 test('I41 a stream of objects ends the call, and does not run again', async () => {

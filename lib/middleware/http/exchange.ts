@@ -1,6 +1,6 @@
 import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
-import { type Claim, reporter } from '../../idempotency/claim.ts'
+import { reporter } from '../../idempotency/claim.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan, Reconcile } from '../../idempotency/options.ts'
@@ -35,7 +35,7 @@ export interface Exchange<A> extends Pick<CallInput, 'around'> {
   readonly answers: Answers<A>
   readonly run: () => A | Promise<A>
   /** Hears that this request has the record, and is about to run. */
-  readonly onRun?: ((claim: Claim) => void) | undefined
+  readonly onRun?: ((attempt: Attempt) => void) | undefined
 }
 
 export const REPLAYED = 'Idempotency-Replayed'
@@ -69,7 +69,7 @@ export async function exchange<A>(
     case 'unprotected':
       return await runWithin(begun.handle, run)
     case 'run':
-      onRun?.(begun.attempt.claim)
+      onRun?.(begun.attempt)
       return begun.attempt.withdrawIfLate(begun.around)?.then(refuse) ?? finish(begun.attempt, { answers, run, refuse, settings })
   }
 }

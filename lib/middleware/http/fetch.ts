@@ -36,7 +36,7 @@ export function fetchIdempotency<A extends unknown[]>(
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
-    if (readable(() => isTaken(request)))
+    if (readable(() => isTaken(request) && !request.signal?.aborted))
       throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
     // Anybody can break off an upload, or send a URL that is none, and at a rejection some hosts exit.
     const [read] = await Promise.allSettled([requestOf(request)])
@@ -98,13 +98,13 @@ const wasRead = (remedy: string): AlonceError =>
     option: 'request',
   })
 
-/** Each clone lives as long as the original's body: Node before 22.21 and 24.7 may cancel that body when the clone is collected. */
+/** A clone and its original live as long as the original's body: some versions of Node cancel that when either is collected. */
 const clones = /* @__PURE__ */ new WeakMap<object, object>()
 
 /** Of a clone: somebody else reads the original. */
 async function bodyOf(original: Request | Response): Promise<Uint8Array> {
   const clone = original.clone()
-  if (original.body) clones.set(original.body, clone)
+  if (original.body) clones.set(original.body, [clone, original])
   // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
   if (original.url || clone === original || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
   // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.

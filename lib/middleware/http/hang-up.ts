@@ -1,5 +1,5 @@
 import { isAlonceError } from '../../errors.ts'
-import type { Claim } from '../../idempotency/claim.ts'
+import type { Attempt } from '../../idempotency/attempt.ts'
 import { marginMs } from '../../lease/lease.ts'
 import type { Timer } from '../../runtime.ts'
 
@@ -7,7 +7,7 @@ import type { Timer } from '../../runtime.ts'
 const GRACE_MS = 120_000
 
 /** Replays, or calls the handler, and before that `onRun`. */
-export type Answering = (onRun?: (claim: Claim) => void) => Promise<Response>
+export type Answering = (onRun?: (attempt: Attempt) => void) => Promise<Response>
 
 /**
  * Routers give up when `request.signal` aborts, and the retry would charge beside the charge that goes on. So until there is an answer,
@@ -26,10 +26,10 @@ export async function outlivingClient(request: Request, timer: Timer, answer: An
   }
   standIn()
   try {
-    return await answer((claim) => {
+    return await answer((attempt) => {
       // The wait for another attempt may have used up the first.
       if (signal?.aborted) standIn()
-      for (const grace of graces) grace.endWith(claim)
+      for (const grace of graces) grace.endWith(attempt)
     })
   } finally {
     // Otherwise another wrapped handler is at work on this request.
@@ -50,6 +50,7 @@ class Grace {
   readonly #timer: Timer
   readonly #cancels: (() => void)[] = []
   #source: AbortSignal | undefined
+  #attempt: Attempt | undefined
   #hasEnded = false
 
   constructor(source: AbortSignal | undefined, timer: Timer) {
@@ -63,7 +64,9 @@ class Grace {
   }
 
   /** After the record's lease, the retry may be at work. That lease may outlast `timeoutMs`, and a result would still be stored. */
-  endWith(claim: Claim): void {
+  endWith(attempt: Attempt): void {
+    this.#attempt = attempt
+    const { claim } = attempt
     const { lease, call } = claim
     const leftMs = (): number =>
       lease.end === 'deadline' ? lease.recordLeftMs(claim.startTiming().startedAt) - marginMs(call.plan.leaseMs) : 0
@@ -84,7 +87,8 @@ class Grace {
 
   #end(): void {
     this.#hasEnded = true
-    if (this.#source?.aborted) this.#controller.abort(this.#source.reason)
+    // Not while the answer is being stored.
+    if (this.#source?.aborted && this.#attempt?.isAtWork !== false) this.#controller.abort(this.#source.reason)
   }
 
   #endIn(ms: number): void {
