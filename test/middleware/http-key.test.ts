@@ -1,5 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
+import { isNoId } from '../../lib/idempotency/key.ts'
 import { headerKey } from '../../lib/middleware/http/request.ts'
 
 describe('the header Idempotency-Key', () => {
@@ -80,6 +81,7 @@ describe('the header Idempotency-Key', () => {
   test('whatever is quoted as structured fields have it comes back as it was', () => {
     fc.assert(
       fc.property(printable, (key) => {
+        fc.pre(!isNoId(key)) // refused on purpose, as above
         expect(headerKey([`"${key.replace(/["\\]/g, '\\$&')}"`])).toEqual({ is: 'given', key })
       }),
     )
