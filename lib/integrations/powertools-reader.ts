@@ -145,7 +145,7 @@ function resultOf(item: Item, name: string): unknown {
 const unreadable = (why: string, cause?: unknown): AlonceError =>
   new AlonceError(
     'RECORD_UNREADABLE',
-    `Powertools has a record of this operation, but ${why}. It will not run again. If the reader’s options are right, repair or delete that record.`,
+    `Powertools has a record of this operation, but ${why}. It will not run again. If the reader’s options are right, repair that record: without it, the operation would run again.`,
     { cause },
   )
 

@@ -1189,12 +1189,6 @@ test('a request that the host can’t make is answered, and a warning tells the 
   expect(warned.mock.calls).toEqual([[expect.stringMatching(/includes credentials$/)]])
 })
 
-test('a body that the host has given up at a hang-up is no mistake of the server’s', async () => {
-  const request = new Request(post(), { signal: AbortSignal.abort() })
-  await request.body?.cancel()
-  expect((await fetchIdempotency(() => expect.unreachable(), options())(request)).status).toBe(408)
-})
-
 test('I41 a stream of objects ends the call, and does not run again', async () => {
   const handle = vi.fn(() => new Response(ReadableStream.from(Array(9).fill({ row: 1 }))))
   const pay = fetchIdempotency(handle, { ...options(), onEvent: () => undefined })

@@ -40,7 +40,7 @@ export interface Exchange<A> extends Pick<CallInput, 'around'> {
 
 export const REPLAYED = 'Idempotency-Replayed'
 
-/** One request from begin to end: the way of events and of `Request`s. What the handler throws comes out unchanged. */
+/** One request from begin to end: the way of events and of `Request`s. For what the handler throws, see `Attempt.fail`. */
 export async function exchange<A>(
   settings: HttpSettings,
   { asked, context, around, answers, run, onRun }: Exchange<A>,

@@ -36,7 +36,7 @@ export function fetchIdempotency<A extends unknown[]>(
     if (!settings.methods.has(request.method.toUpperCase())) return run()
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
-    if (readable(() => isTaken(request) && !request.signal?.aborted))
+    if (readable(() => isTaken(request)))
       throw wasRead('Read a clone of it, request.clone(), in what comes before fetchIdempotency.')
     // Anybody can break off an upload, or send a URL that is none, and at a rejection some hosts exit.
     const [read] = await Promise.allSettled([requestOf(request)])
