@@ -1,7 +1,7 @@
 import { refuseUnknown } from '../check.ts'
 import { type Address, addressOf } from './address.ts'
 import type { CallOptions } from './call-options.ts'
-import { ifMissing, notInstalled } from './clients.ts'
+import { ifMissing, notInstalled } from './clients/connected.ts'
 import { closerOf } from './closing.ts'
 import type { Store } from './store.ts'
 

@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
-import { followingPrimary } from '../../lib/stores/redis-successor.ts'
+import { followingPrimary } from '../../lib/stores/clients/redis-successor.ts'
 
 test.each([
   ['gives way to one whose login is slow, as for a distant client', 300, 2],

@@ -9,7 +9,9 @@ import type pg from 'pg'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { acquireLock, withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
-import { notInstalled, withIoredis, withNodeRedis, withPg, withPostgres } from '../../lib/stores/clients.ts'
+import { notInstalled } from '../../lib/stores/clients/connected.ts'
+import { withPg, withPostgres } from '../../lib/stores/clients/postgres.ts'
+import { withIoredis, withNodeRedis } from '../../lib/stores/clients/redis.ts'
 import { askOf } from '../../lib/stores/postgres/client.ts'
 import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
 import { redisRows } from '../../lib/stores/redis.ts'
@@ -269,7 +271,7 @@ test.each([
 })
 
 test.skipIf(serverMissing('redis'))('a process with the package redis lives until its answer is there', async () => {
-  const script = `const { withNodeRedis } = await import('${import.meta.dirname}/../../lib/stores/clients.ts')
+  const script = `const { withNodeRedis } = await import('${import.meta.dirname}/../../lib/stores/clients/redis.ts')
     const { client } = await withNodeRedis(process.argv[1], 30_000)
     console.log(await client.sendCommand(['BLPOP', 'nothing', '0.2']))`
   const { stdout } = await promisify(execFile)(process.execPath, ['-e', script, serverUrl('redis')])

@@ -1,10 +1,6 @@
-import { systemClock } from '../runtime.ts'
-import type { NodeRedis } from './redis.ts'
-
-export interface Connected<Client> {
-  readonly client: Client
-  close(): Promise<void>
-}
+import { systemClock } from '../../runtime.ts'
+import type { NodeRedis } from '../redis.ts'
+import type { Connected } from './connected.ts'
 
 type Connection = Connected<NodeRedis>
 

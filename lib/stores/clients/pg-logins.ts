@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net'
 import type { Client } from 'pg'
-import type { ClockReading } from '../records/time.ts'
-import { systemRuntime } from '../runtime.ts'
-import { longest, readClock } from './server-clock.ts'
+import type { ClockReading } from '../../records/time.ts'
+import { systemRuntime } from '../../runtime.ts'
+import { longest, readClock } from '../server-clock.ts'
 
 /** As long as gRPC gives a connection. */
 const SLOW_LOGIN_MS = 20_000
