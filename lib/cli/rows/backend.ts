@@ -8,9 +8,9 @@ import { recordOf, rowOf } from '../../stores/rows/record-text.ts'
 import type { ListedRows, Row, Rows, Seen } from '../../stores/rows/rows.ts'
 import type { Store } from '../../stores/store.ts'
 import type { Backend, Finding, ListEntry, ListPage, ListQuery, RaisedFences } from '../backend.ts'
-import { UsageError } from '../host.ts'
 import { positionOf, restOf, startOf } from '../position.ts'
 import { whyUnanswered } from '../unanswered.ts'
+import { pagesOf } from './pages.ts'
 
 /** A database with rows, as the command line has opened it. */
 export interface OpenRows {
@@ -71,25 +71,11 @@ class LastTime {
   }
 }
 
-/** Few, because a row has the whole result, which may be large. */
-const PAGE_ROWS = 100
-
-async function* pagesOf(rows: Rows, clock: LastTime, query: Omit<ListQuery, 'completed'>): AsyncGenerator<ListedRows> {
-  if (!rows.list) throw new UsageError(`${rows.name} can't list its records.`)
-  let { from } = query
-  let left = query.scanLimit
-  do {
-    const page = clock.seen(await rows.list({ prefix: query.prefix, from, most: Math.min(PAGE_ROWS, left) }))
-    yield page
-    left -= page.scanned
-    from = page.next
-  } while (from !== undefined && left > 0)
-}
-
 /** Between pages, a list continues where the database says. Within a page, it continues behind an entry. */
 async function* list(rows: Rows, clock: LastTime, query: ListQuery): AsyncGenerator<ListPage> {
   let { from, after } = startOf(query.from)
-  for await (const page of pagesOf(rows, clock, { ...query, from })) {
+  for await (const page of pagesOf(rows, { ...query, from })) {
+    clock.seen(page)
     const entries = restOf(page.rows, { from, after }).map((row): ListEntry => {
       const key = row.key as RecordKey
       return { key, record: readable(row, key), position: row.position }
@@ -120,7 +106,8 @@ const AHEAD_MS = 60_000
  */
 async function* raiseFences(rows: Rows, clock: LastTime): AsyncGenerator<RaisedFences> {
   let fence: number | undefined
-  for await (const page of pagesOf(rows, clock, { prefix: '', from: undefined, scanLimit: Number.POSITIVE_INFINITY })) {
+  for await (const page of pagesOf(rows)) {
+    clock.seen(page)
     fence ??= Math.ceil(page.now.latest) + AHEAD_MS
     const to = fence
     let raised = 0

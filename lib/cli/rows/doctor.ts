@@ -10,6 +10,7 @@ import { type Row, withoutArguments } from '../../stores/rows/rows.ts'
 import { nameIn } from '../../stores/sqlite-rows.ts'
 import type { Finding } from '../backend.ts'
 import { durationText } from '../format.ts'
+import { pagesOf } from './pages.ts'
 import { CREATE_TABLE, postgresFindings } from './postgres.ts'
 import { redisFindings } from './redis.ts'
 
@@ -53,17 +54,16 @@ async function quorumFindings(members: readonly Database[]): Promise<readonly Fi
 /** Few, because a row has the whole result. */
 const SAMPLE_ROWS = 20
 /** Redis goes through the keys of others too. */
-const SAMPLE_PAGES = 10
+const SAMPLE_SCAN = 200
 
-/** By a sample. Why a member does not answer has been said. */
+/** By a sample. */
 async function foreignRows({ rows }: Database): Promise<readonly Finding[]> {
   const sample: Row[] = []
-  let from: string | undefined
-  for (let pages = 0; pages < SAMPLE_PAGES && sample.length < SAMPLE_ROWS; pages++) {
-    const page = await rows.list?.({ prefix: '', from, most: SAMPLE_ROWS }).catch(() => undefined)
-    sample.push(...(page?.rows ?? []))
-    from = page?.next
-    if (from === undefined) break
+  try {
+    for await (const page of pagesOf(rows, { scanLimit: SAMPLE_SCAN }, SAMPLE_ROWS))
+      if (sample.push(...page.rows) >= SAMPLE_ROWS) break
+  } catch {
+    // Why a member does not answer has been said.
   }
   if (sample.every(isRegister)) return []
   return [

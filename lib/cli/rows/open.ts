@@ -5,6 +5,7 @@ import type { Backend, CreatedTable } from '../backend.ts'
 import { UsageError } from '../host.ts'
 import { rowsBackend } from './backend.ts'
 import { diagnose } from './doctor.ts'
+import { pagesOf } from './pages.ts'
 import { createPostgresTable, hasPostgresTable, postgresMigration } from './postgres.ts'
 
 /** Longer than the store's defaults: a user's machine is farther from the database than a server of the application. */
@@ -41,11 +42,6 @@ async function refuseEmptiedMember(members: readonly Database[]): Promise<void> 
 }
 
 async function hasRows({ rows }: Database): Promise<boolean> {
-  let from: string | undefined
-  do {
-    const page = await rows.list?.({ prefix: '', from, most: 100 })
-    if (page?.rows.length) return true
-    from = page?.next
-  } while (from !== undefined)
+  for await (const page of pagesOf(rows)) if (page.rows.length > 0) return true
   return false
 }
