@@ -2,11 +2,11 @@ import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
-import type { Socket } from 'node:net'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import fc from 'fast-check'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { raftStore, startRaftNode } from '../../lib/server/index.ts'
@@ -66,6 +66,35 @@ test('a client needs the secret, which may stand in the URL, and no error shows 
     })
   await using store = await openStore(`raft://:${SECRET}%2F@${address}`, { requestTimeoutMs: 60_000 })
   expect(await withLock({ store, key: 'a' }, async () => 'ran')).toBe('ran')
+})
+
+describe('a handshake that is refused', () => {
+  async function storeBehind(serve: (socket: Socket) => void) {
+    const proxy = createServer((socket) => serve(socket.on('error', () => undefined))).listen(0, '127.0.0.1')
+    await once(proxy, 'listening')
+    onTestFinished(() => void proxy.close())
+    return patientStore(`127.0.0.1:${(proxy.address() as AddressInfo).port}`)
+  }
+
+  test('is tried again if it has broken off on its way', async () => {
+    const { address } = await embedded()
+    let connections = 0
+    const store = await storeBehind((client) => {
+      const server = connect(Number(address.split(':')[1]), '127.0.0.1').on('error', () => undefined)
+      server.pipe(client)
+      if (++connections > 1) client.pipe(server)
+      else client.once('data', (head: Buffer) => server.end(head.subarray(0, 40)))
+    })
+    expect(await withLock({ store, key: 'a' }, () => connections)).toBe(2)
+  })
+
+  test.each(['400 Bad Request\r\ncontent-type: text/html', '404 Not Found'])(
+    'by another program is no outage: %j',
+    async (head) => {
+      const store = await storeBehind((client) => client.once('data', () => client.end(`HTTP/1.1 ${head}\r\n\r\n`)))
+      await expect(store.read(lockKey('a'))).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
+    },
+  )
 })
 
 test('what has found no server was certainly not applied', async () => {

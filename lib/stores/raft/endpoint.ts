@@ -79,7 +79,7 @@ export function get({ host, port, secret, tls }: Endpoint, path: string, more: R
 }
 
 /** Why the request was not served. An `AlonceError` if another try can't help. */
-export function refusalOf({ name }: Endpoint, { statusCode = 0 }: IncomingMessage): Error {
+export function refusalOf({ name }: Endpoint, { statusCode = 0, headers }: IncomingMessage): Error {
   if (statusCode === 401)
     return new AlonceError(
       'STORE_DENIED',
@@ -89,7 +89,9 @@ export function refusalOf({ name }: Endpoint, { statusCode = 0 }: IncomingMessag
     return new AlonceError('STORE_DENIED', `${name} has no secret, so it serves only those who call it localhost or 127.0.0.1.`)
   if (statusCode === 426)
     return new AlonceError('STORE_SCHEMA', `${name} speaks another version of the protocol. Use one release of Alonce for both.`)
-  if (statusCode >= 500 || statusCode === 408 || statusCode === 429)
+  // Node.js itself answers so, without a body, to a request that has broken off.
+  const isCut = statusCode === 400 && headers['content-type'] === undefined
+  if (isCut || statusCode >= 500 || statusCode === 408 || statusCode === 429)
     return Object.assign(new Error(`${name} has answered ${statusCode}`), { code: `HTTP_${statusCode}` })
   return new AlonceError('STORE_NOT_FOUND', `${name} is no server of Alonce (HTTP ${statusCode}). Is the port right?`)
 }
