@@ -77,11 +77,14 @@ test('who finds the row locked until its time is over hears that, not that the d
   })
 })
 
-test('the error names the code of what went wrong, and nothing else of it', async () => {
-  const cause = Object.assign(new Error('connect ECONNREFUSED 10.0.0.7:5432'), { code: 'ECONNREFUSED' })
+test.each([
+  [' (ECONNREFUSED)', Object.assign(new Error('connect ECONNREFUSED 10.0.0.7:5432'), { code: 'ECONNREFUSED' })],
+  [' (OOM)', new Error("OOM command not allowed when used memory > 'maxmemory'.")],
+  ['', new Error('ADMIN may not log in')],
+])('the error names the code of what went wrong, and nothing else of it:%s', async (code, cause) => {
   const { world, store } = await setUp(() => ({ swap: () => Promise.reject(unanswered('rows', cause, false)) }))
   const error = await world.run(store.execute(acquire('A')).catch((reason: unknown) => reason))
-  expect(error).toMatchObject({ message: expect.stringMatching(/ did not answer in time \(ECONNREFUSED\)\. Try again later\.$/) })
+  expect(error).toMatchObject({ message: expect.stringContaining(` did not serve the call in time${code}. Try again later.`) })
 })
 
 test('what nobody waits for any more is not written when the database is back', async () => {

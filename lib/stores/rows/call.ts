@@ -26,9 +26,12 @@ const DENIALS = /^STORE_(DENIED|NOT_FOUND|SCHEMA)$/
 
 type Timed = Pick<Seen, 'now'>
 
+/** Its clients leave it in the message. */
+const REDIS_CODE = /^(?:OOM|READONLY|MISCONF|NOREPLICAS|LOADING|BUSY|MASTERDOWN|CLUSTERDOWN)\b/
+
 /** For people who read no causes. Only the code: the message of a client may name hosts and users. */
 function codeOf(error: unknown): string {
-  const { code } = ((error as Error).cause ?? {}) as { readonly code?: unknown }
+  const { message, code = REDIS_CODE.exec(message)?.[0] } = Object((error as Error).cause)
   return typeof code === 'string' && /^[A-Z0-9_]+$/.test(code) ? ` (${code})` : ''
 }
 
@@ -213,7 +216,7 @@ export class RowsCall {
     } else if (!isLast && ms < this.#call.remainingMs) return this.#call.wait(ms)
     const { name } = this.#connection.rows
     const message = this.#cause
-      ? `${name} did not answer in time${codeOf(this.#cause)}. Try again later.`
+      ? `${name} did not serve the call in time${codeOf(this.#cause)}. Try again later.`
       : `Others kept changing the record in ${name}, or an open transaction has locked it. Try again later.`
     this.#failure ??= new AlonceError('STORE_UNAVAILABLE', message, {
       cause: this.#cause,
