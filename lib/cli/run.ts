@@ -129,7 +129,8 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   // Until the lock is released, a signal must not end this process: it goes to the command.
   const removeListeners = session.host.onSignals(
     STOP_SIGNALS,
-    withoutEchoes(store.runtime.clock, (signal) => child.stop(signal)),
+    // The other two come from a terminal, which would send them to every step.
+    withoutEchoes(store.runtime.clock, (signal) => child.stop(signal, signal === 'SIGTERM' ? 'command' : 'all')),
   )
   // Ctrl-Z would stop the renewals, and not the command. So might a word about it, on a full pipe.
   const allowSuspending = session.host.onSignals(['SIGTSTP', 'SIGTTIN', 'SIGTTOU'], () => undefined)
@@ -149,8 +150,8 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   allowSuspending()
   // Only now: a write to a full pipe blocks this process, and nobody would stop the command.
   if (cutShortBy) session.refuse('LEASE_LOST', `${cutShortBy} The command was stopped.`)
-  if (status === STATUS.notFound) session.refuse('USAGE', `The command ${command} was not found.`)
-  if (status === STATUS.notExecutable) session.refuse('USAGE', `The command ${command} can't be executed.`)
+  if (!child.hasStarted)
+    session.refuse('USAGE', `The command ${command} ${status === STATUS.notFound ? 'was not found' : "can't be executed"}.`)
   const lost = cutShortBy !== undefined || wasLost(lock)
   await lock.release()
   removeListeners()
