@@ -367,21 +367,25 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(redis.url)).toMatchObject({ 'redis.appendfsync': { found: expect.stringContaining('rewrite') } })
   })
 
-  test.skipIf(serverMissing('redis')).each(['PING', 'BGSAVE'])(
-    'Redis: an append-only file that is not written yet, after %s',
-    async (command) => {
-      const redis = await startRedis(['--appendonly', 'no', '--appendfsync', 'always', '--rdb-key-save-delay', '60000000'])
-      onTestFinished(() => redis.stop())
-      const admin = new Redis(redis.url)
-      onTestFinished(() => admin.disconnect())
-      await admin.set('a', 1)
-      await admin.call(command)
-      await admin.config('SET', 'appendonly', 'yes')
-      const wrong = await wrongWith(redis.url)
-      await admin.config('SET', 'appendonly', 'no')
-      expect(wrong).toMatchObject({ 'redis.appendfsync': { found: expect.stringContaining('still being written') } })
-    },
-  )
+  test.skipIf(serverMissing('redis')).each([
+    ['PING', 'no'],
+    ['BGSAVE', 'no'],
+    ['PING', 'yes'],
+  ])('Redis: an append-only file that is not written yet, after %s; there was one before: %s', async (command, before) => {
+    const redis = await startRedis(['--appendonly', before, '--appendfsync', 'always', '--rdb-key-save-delay', '60000000'])
+    onTestFinished(() => redis.stop())
+    const admin = new Redis(redis.url)
+    onTestFinished(() => admin.disconnect())
+    if (before === 'yes') await admin.bgrewriteaof()
+    await expect.poll(() => admin.info()).toContain('aof_rewrite_in_progress:0')
+    await admin.set('a', 1)
+    await admin.config('SET', 'appendonly', 'no')
+    await admin.call(command)
+    await admin.config('SET', 'appendonly', 'yes')
+    const wrong = await wrongWith(redis.url)
+    await admin.config('SET', 'appendonly', 'no')
+    expect(wrong).toMatchObject({ 'redis.appendfsync': { found: expect.stringContaining('still being written') } })
+  })
 
   test('SQLite: another journal mode', async () => {
     const url = STORES.sqlite.url()

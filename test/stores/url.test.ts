@@ -1,9 +1,10 @@
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { type AddressInfo, createServer } from 'node:net'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { pipeline } from 'node:stream'
 import { promisify } from 'node:util'
 import type pg from 'pg'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
@@ -277,6 +278,29 @@ test.skipIf(serverMissing('redis'))('a process with the package redis lives unti
   const { stdout } = await promisify(execFile)(process.execPath, ['-e', script, serverUrl('redis')])
   expect(stdout).toMatch(/null/)
 })
+
+test.skipIf(serverMissing('redis'))(
+  'redis asks for no notices of maintenance: one could end the process, or replace the address for good',
+  async () => {
+    let sent = ''
+    await using proxy = createServer((socket) => {
+      const server = connect(Number(new URL(serverUrl('redis')).port), '127.0.0.1')
+      pipeline(
+        socket.on('data', (data) => {
+          sent += data
+        }),
+        server,
+        socket,
+        () => undefined,
+      )
+    }).listen(0, '127.0.0.1')
+    await once(proxy, 'listening')
+    const url = `redis://127.0.0.1:${(proxy.address() as AddressInfo).port}`
+    const { client, close } = (await withNodeRedis(url, 60_000)) ?? notInstalled('Redis', 'redis')
+    await client.sendCommand(['PING']).finally(close)
+    expect(sent.match(/PING|MAINT_NOTIFICATIONS/gi)).toEqual(['PING'])
+  },
+)
 
 describe.skipIf(missing)('I11 after a failover, a client leaves the former primary', () => {
   async function demotedPostgres(settings?: readonly string[]): Promise<Server> {

@@ -61,16 +61,13 @@ function server(info: Info): Finding {
 function durability(info: Info, fsync: string | undefined, notOnRewrite: string | undefined): Finding {
   const check = 'redis.appendfsync'
   const isLogged = info.get('aof_enabled') === '1'
-  if (
-    isLogged &&
-    info.get('aof_base_size') === '0' &&
-    ['aof_rewrite_in_progress', 'aof_rewrite_scheduled'].some((name) => info.get(name) === '1')
-  )
+  // INFO does not tell a routine rewrite from the one after `appendonly yes`, before whose end nothing is logged.
+  if (isLogged && ['aof_rewrite_in_progress', 'aof_rewrite_scheduled'].some((name) => info.get(name) === '1'))
     return {
       check,
       severity: 'warning',
-      found: 'the append-only file is still being written: a restart may forget everything',
-      remedy: 'Wait for it, and run this again.',
+      found: 'a new append-only file is still being written: if appendonly was off before, a restart may forget everything since',
+      remedy: 'Wait for it, and run this again. If it stays so, read the log of Redis: its disk may be full.',
     }
   if (isLogged && fsync === 'always' && notOnRewrite === 'yes')
     return {

@@ -120,6 +120,8 @@ function nodeRedis(found: typeof import('redis'), url: string, timeoutMs: number
   const { signal } = closing
   const redis = found.createClient({
     url,
+    // After a MOVING it would never ask the URL's address again, and a failed move is an unhandled rejection.
+    maintNotifications: 'disabled',
     socket: { reconnectStrategy: false, connectTimeout: timeoutMs, lookup, signal, ...serverName(new URL(url).hostname) },
   })
   if (!('destroy' in (redis as object)))
