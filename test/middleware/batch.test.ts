@@ -1,11 +1,11 @@
 import middy from '@middy/core'
-import { AlonceError, currentOperation, makeIdempotent, makeLocked, type Store, tryAcquireLock } from 'alonce'
+import { AlonceError, currentOperation, makeIdempotent, makeLocked, type Operation, type Store, tryAcquireLock } from 'alonce'
 import { idempotentBatch, idempotentDynamoDBBatch, idempotentKinesisBatch, type RecordFailure } from 'alonce/batch'
 import { memoryStore } from 'alonce/memory'
-import { locked } from 'alonce/middy'
+import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import type { DynamoDBRecord, KinesisStreamRecord } from 'aws-lambda'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { type RecordOutcome, runInOrder } from '../../lib/middleware/batch/runner.ts'
+import { type RecordOutcome, runInOrder } from '../../lib/middleware/batch/in-order.ts'
 import { message, orderOf } from '../scenarios/batch/stage.ts'
 import { World } from '../support/world.ts'
 
@@ -467,4 +467,52 @@ test('a record has the same fingerprint in a batch and in a wrapped function', a
   await makeIdempotent(() => undefined, options)()
   const handler = idempotentBatch(() => expect.unreachable(), options)
   expect(identifiers(await handler({ Records: [message('o1')] }, context))).toEqual([])
+})
+
+describe('a handler of middy that each record calls with the batch’s context', () => {
+  const Records = ['a', 'b', 'c'].map((id) => message(id))
+  const key = ({ messageId }: { messageId: string }) => messageId
+
+  test('has downstream keys of its own, also through a context that a middleware has kept', async () => {
+    const kept: object[] = []
+    const pay = middy<{ messageId: string }>(aloncePlugin())
+      .before((request) => void kept.push(request.context))
+      .use(idempotent({ store: memoryStore(), operation: 'pay', key }))
+    await idempotentBatch((record, own) => pay(record, own as never), { ...once(), key })({ Records }, { ...context })
+    const keys = (kept as { alonce: { operation: Operation } }[]).map(({ alonce }) => alonce.operation.downstreamKey('charge'))
+    expect(new Set(keys).size).toBe(3)
+  })
+
+  test('waits for its neighbour’s lock, and does not take it for its caller’s', async () => {
+    const world = new World()
+    const store = memoryStore({ runtime: world.client() })
+    const pause = (ms: number) => new Promise<void>((resolve) => void store.runtime.timer.after(ms, resolve))
+    const book = middy(() => pause(100)).use(locked({ store, key: () => 'account' }))
+    let charges = 0
+    const handler = idempotentBatch((record, own) => pause(20 * ++charges).then(() => book(record, own as never)), {
+      ...once(store),
+      key,
+    })
+    expect(identifiers(await world.run(handler({ Records }, { ...context })))).toEqual([])
+  })
+})
+
+test('I31 duplicates of a message that has run but is not stored are done too: returned, they would run it again', async () => {
+  const world = new World()
+  const store = memoryStore({ runtime: world.client() })
+  const execute = store.execute.bind(store)
+  const away = new AlonceError('STORE_UNAVAILABLE', 'Away.', { maybeApplied: false })
+  vi.spyOn(store, 'execute').mockImplementation((command) =>
+    command.type === 'once.complete' ? Promise.reject(away) : execute(command),
+  )
+  const ship = vi.fn()
+  const handler = idempotentBatch(ship, {
+    ...once(store),
+    key: () => 'k',
+    fingerprint: ({ body }) => body,
+    onEvent: () => undefined,
+  })
+  const Records = [message('a', {}, 'm1'), message('a', {}, 'm2'), message('a', {}, 'm3'), message('another payload', {}, 'm4')]
+  expect(identifiers(await world.run(handler({ Records }, context)))).toEqual(['m4'])
+  expect(ship).toHaveBeenCalledOnce()
 })

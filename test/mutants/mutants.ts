@@ -589,12 +589,14 @@ const bugs = {
       replace: "    claim.report('reconcile-failed', details())\n    await attempt.giveBack()",
     },
   ],
-  'middleware/batch/runner.ts': [
+  'middleware/batch/in-order.ts': [
     {
       name: 'a message group continues after its first failure',
-      find: "verdicts[earlier]?.as === 'done'",
-      replace: "verdicts[earlier]?.as !== 'out-of-time'",
+      find: "verdicts[earlier]?.as !== 'done'",
+      replace: "verdicts[earlier]?.as === 'out-of-time'",
     },
+  ],
+  'middleware/batch/runner.ts': [
     {
       name: 'duplicates in one batch run at once',
       find: 'key && `key ${key}`',

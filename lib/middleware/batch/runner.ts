@@ -1,4 +1,4 @@
-import { checkCall, refuseStream } from '../../check.ts'
+import { checkCall, readable, refuseStream } from '../../check.ts'
 import { AlonceError, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
 import type { Attempt } from '../../idempotency/attempt.ts'
@@ -10,6 +10,7 @@ import { snapshotOf } from '../../idempotency/transact.ts'
 import { leasesAround } from '../../lease/around.ts'
 import { findContext, type LambdaContext, TimeLimit } from '../../lease/invocation.ts'
 import { readClock } from '../../stores/server-clock.ts'
+import { type LoopLimits, OutOfTime, type Ran, runInOrder, type Task } from './in-order.ts'
 import type { BatchSettings, RecordFailure, RecordHandler } from './options.ts'
 import { refusalByReading } from './reading-first.ts'
 
@@ -53,6 +54,7 @@ export async function runBatch<R, C extends LambdaContext>(
   const mayStart = (): boolean => leftMs() > minRemainingMs
   // Before any handler runs, which may change its record.
   const identifiers = records.map((record) => identifierOf(batch.source, record))
+  markAsShared(context)
   const call = { context, around: leasesAround(context) }
   const tasks = records.map((record) => taskOf(batch, record, call))
   const verdicts = await runInOrder(tasks, { concurrency, mayStart })
@@ -66,6 +68,13 @@ export async function runBatch<R, C extends LambdaContext>(
     if (at < ALWAYS_TOLD || failure.reason === 'failed' || 2 * leftMs() > minRemainingMs) tell(batch.settings, failure)
   }
   return failures
+}
+
+/** All records get it. A handler of middy then leaves it as it is, or its handles would be those of the other records too. */
+function markAsShared(context: object): void {
+  readable(
+    () => 'alonce' in context || Reflect.defineProperty(context, 'alonce', { value: {}, writable: true, configurable: true }),
+  )
 }
 
 /** SNS, S3 and SES have `Records` too, but take any answer for success. Another queue or stream has another order. */
@@ -95,7 +104,7 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
   const known = source.isRetry(record) ? { ...plan, refusalFirst: refusalByReading } : plan
   const run: Task['run'] = (mayStart) =>
     runRecord(known, { ...call, args: [record], mayStart }, () => handler(record, call.context))
-  return { orderKeys, run }
+  return { orderKeys, run, identity: () => key && readable(() => JSON.stringify([key, plan.fingerprint?.([])])) }
 }
 
 const malformed = (): AlonceError => new AlonceError('KEY_INVALID', 'A record of the batch is not an object.')
@@ -133,13 +142,8 @@ function knownKey({ operation, key, scope }: Plan): string | undefined {
   }
 }
 
-class OutOfTime extends Error {}
-
 const UNCOMMITTED =
   'The transaction is still open, or the database is away. Commit before the handler returns. A redelivery runs only if it was rolled back.'
-
-/** `unstored`: it runs again if it is delivered again. Those behind it must not have run by then, or the older change would win. */
-type Ran = 'unstored' | undefined
 
 function ranIn(attempt: Attempt): Ran {
   if (attempt.isUncommitted) throw new AlonceError('OUTCOME_UNCERTAIN', UNCOMMITTED, { key: attempt.handle.key })
@@ -189,100 +193,4 @@ function identifierOf<R>(source: Source<R>, record: R): string {
 /** A listener that throws must not turn done records into failed ones. */
 function tell<R>({ onRecordFailure }: BatchSettings<R>, failure: RecordFailure<R>): void {
   callHook('onRecordFailure', () => onRecordFailure(failure))
-}
-
-/** One record of a batch, as the loop sees it. */
-interface Task {
-  /**
-   * Records that have one of these keys in common run one after the other, in the order of the batch. After a failure the rest of
-   * them fail as well, without running.
-   */
-  readonly orderKeys: readonly string[]
-  /** Rejects when the record has failed. */
-  readonly run: (mayStart: () => boolean) => Promise<Ran>
-}
-
-/**
- * What became of a record.
- *
- * - `unstored`: done, but those behind it are not started;
- * - `failed`: it ran or was to run, and the error says why not to the end;
- * - `behind-failure`: an earlier record with the same order key has failed, so it was not started;
- * - `out-of-time`: too little of the invocation was left to start it.
- */
-export type RecordOutcome =
-  | { readonly as: 'done' }
-  | { readonly as: 'unstored' }
-  | { readonly as: 'failed'; readonly error: unknown }
-  | { readonly as: 'behind-failure' | 'out-of-time' }
-
-export interface LoopLimits {
-  readonly concurrency: number
-  /** Asked right before each start. */
-  readonly mayStart: () => boolean
-}
-
-/**
- * The one loop over records, whatever queue or stream they come from. Never rejects; the verdicts are in the order of the tasks.
- *
- * A free place goes to the earliest record that is ready: a stream goes on from the first one that has not run, whatever has run behind it.
- */
-export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Promise<readonly RecordOutcome[]> {
-  const verdicts: RecordOutcome[] = new Array(tasks.length)
-  const lanes = lanesOf(tasks)
-  /** For how many records each one waits. -1: it has started. */
-  const waitsFor = lanes.map(({ ahead }) => ahead.length)
-  /** None before it is ready. */
-  let from = 0
-  let running = 0
-  let wake = (): void => undefined
-  const start = async (index: number): Promise<void> => {
-    const { task, ahead, behind } = lanes[index] as Lanes
-    running++
-    waitsFor[index] = -1
-    const mayRun = ahead.every((earlier) => verdicts[earlier]?.as === 'done')
-    verdicts[index] = mayRun ? await outcomeOf(task, limits) : { as: 'behind-failure' }
-    for (const later of behind) (waitsFor[later] as number)--
-    from = Math.min(from, ...behind)
-    running--
-    wake()
-  }
-  for (;;) {
-    while (from < tasks.length && waitsFor[from] !== 0) from++
-    if (from < tasks.length && running < limits.concurrency) void start(from)
-    // A record waits for earlier ones only, so none is left.
-    else if (running === 0) return verdicts
-    else
-      await new Promise<void>((resolve) => {
-        wake = resolve
-      })
-  }
-}
-
-/** A record, and the indexes of its neighbours with each of its order keys. */
-interface Lanes {
-  readonly task: Task
-  readonly ahead: readonly number[]
-  readonly behind: number[]
-}
-
-function lanesOf(tasks: readonly Task[]): readonly Lanes[] {
-  const all: Lanes[] = []
-  const lastIn = new Map<string, number>()
-  for (const [index, task] of tasks.entries()) {
-    const ahead = task.orderKeys.flatMap((orderKey) => lastIn.get(orderKey) ?? [])
-    for (const earlier of ahead) all[earlier]?.behind.push(index)
-    for (const orderKey of task.orderKeys) lastIn.set(orderKey, index)
-    all.push({ task, ahead, behind: [] })
-  }
-  return all
-}
-
-async function outcomeOf(task: Task, { mayStart }: LoopLimits): Promise<RecordOutcome> {
-  try {
-    if (!mayStart()) return { as: 'out-of-time' }
-    return { as: (await task.run(mayStart)) === 'unstored' ? 'unstored' : 'done' }
-  } catch (error) {
-    return error instanceof OutOfTime ? { as: 'out-of-time' } : { as: 'failed', error }
-  }
 }
