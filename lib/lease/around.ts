@@ -16,6 +16,7 @@ export function leasesAround(context?: object): readonly Signalling[] {
 /** Why code must not start after its wait: one of these has ended before its time, and another may be doing the same work. */
 export const earlyEndOf = (leases: readonly Signalling[]): LeaseEndedError | undefined =>
   leases
+    .flatMap((one) => one.locks ?? one)
     .filter(({ hasEndedEarly }) => hasEndedEarly)
     .map(({ signal }) => signal.reason)
     .find((end) => end && isEarly(end.reason))

@@ -181,6 +181,8 @@ export interface Signalling {
   readonly key?: string
   readonly owner?: string | undefined
   readonly signal: LeaseSignal
+  /** Of several locks, `signal` tells only of the first end. */
+  readonly locks?: readonly Signalling[]
   /** Known without making the signal. */
   readonly hasEndedEarly?: boolean
   /** Of an attempt: it has neither ended nor been stopped, or a step is under way. */

@@ -66,7 +66,7 @@ const OVERDUE_MS = 900_000
  * freeze, ends the lease and renews nothing.
  */
 export class Lease {
-  readonly #held: Held
+  #held: Held
   readonly #grantedAt: ClockReading
   #expiresAtMs: number
   /** By whichever clock gets there first. */
@@ -231,6 +231,13 @@ export class Lease {
 
   get #isTicking(): boolean {
     return !this.#end && (this.#isKept || !this.#isPaused)
+  }
+
+  /** Its time is over `timeoutMs` from now, at the latest. */
+  limitTo(timeoutMs: number | undefined): void {
+    const now = this.#now()
+    this.#held = { ...this.#held, limit: this.#held.limit.within(timeoutMs, now) }
+    this.#arm(now)
   }
 
   /** It was not completed after all. */

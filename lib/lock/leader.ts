@@ -1,6 +1,6 @@
 import { callable, MAX_LABEL_CHARS, shortText } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
-import type { OnEvent } from '../events.ts'
+import { callHook, type OnEvent } from '../events.ts'
 import { anyOf, comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
 import { type KeyPart, lockKey } from '../records/key.ts'
 import { obstacle } from '../records/lock-rules.ts'
@@ -112,7 +112,7 @@ async function lead(lock: LeasedLock, handler: LeaderHandler, request: LockReque
     const end = lock.signal.reason
     return end.reason === 'released' ? undefined : handler.onLost?.(end)
   })
-  told.catch(() => undefined) // thrown below, when the work has ended
+  callHook('onLost', () => told) // thrown only when the work has ended, which may be never
   try {
     await runHolding(lock, async () => {
       if (!over.aborted) await resultOf(() => handler.onLeading(lock, over))
@@ -120,13 +120,21 @@ async function lead(lock: LeasedLock, handler: LeaderHandler, request: LockReque
     })
   } catch (error) {
     // An error that the loss itself has caused is reported by `onLost`.
-    if (!over.aborted || (error !== over.reason && !comesOfAbort(error))) throw error
+    const isExpected = isOnlyAbort(error, over) || (lock.hasEndedEarly && comesOfAbort(error))
+    if (!over.aborted || !isExpected) throw error
   } finally {
     // Only now: the leader's work is over before the next leader's begins.
     await lock[Symbol.asyncDispose]()
   }
   await told
   return elapsedMs(request, sinceMs)
+}
+
+/** After a stop, a last write that times out is a failure, and so is one of several. */
+function isOnlyAbort(error: unknown, signal: AbortSignal): boolean {
+  if (error === signal.reason) return true
+  if (error instanceof AggregateError && error.errors.length > 0) return error.errors.every((one) => isOnlyAbort(one, signal))
+  return Object(error).name !== 'TimeoutError' && comesOfAbort(error)
 }
 
 /** Its timer keeps the process alive, whatever `onLeading` returns, and also while that is pending. */
@@ -145,6 +153,7 @@ async function follow(request: LockRequest, held: HeldByOther): Promise<void> {
     const pause = pauseOf(known, holder, { now: store.now(), fraction: random.fraction() })
     known = pause.backOff
     await sleep(timer, pause.ms, signal)
+    if (signal?.aborted) return
     const record = await read(store, key)
     if (record === 'unknown') continue
     const inTheWay = record?.kind === 'lock' ? obstacle(record, { owner: '' }, store.now().earliest) : undefined

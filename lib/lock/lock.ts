@@ -222,6 +222,10 @@ export class LeasedLock implements HeldLock {
     )
   }
 
+  limitTo(timeoutMs: number | undefined): void {
+    this.#lease.limitTo(timeoutMs)
+  }
+
   stop(): void {
     this.#lease.finish('deadline')
   }

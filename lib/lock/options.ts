@@ -15,7 +15,7 @@ interface LeaseOptions {
    */
   readonly leaseMs?: number | undefined
   /**
-   * How long the lock may be held, in milliseconds: then `signal` aborts with `deadline`, renewal stops, and the lease runs out.
+   * How long the lock may be held, in milliseconds (of `keys`: from the last grant): then `signal` aborts with `deadline`, renewal stops, and the lease runs out.
    * Default: the invocation's remaining time on Lambda; elsewhere no limit, and an event `overdue` after 15 minutes.
    */
   readonly timeoutMs?: number | undefined

@@ -2,7 +2,7 @@ import { type AlonceError, configInvalid } from '../errors.ts'
 import { anyOf, type LeaseSignal, quietAtRelease } from '../lease/ended.ts'
 import type { Fence } from '../records/record.ts'
 import type { Fenced, FencedOptions, FencedWrite } from './fenced.ts'
-import type { HeldLock } from './lock.ts'
+import type { HeldLock, LeasedLock } from './lock.ts'
 import { elapsedMs, type LockRequest, monotonic } from './request.ts'
 import { acquire, type HeldByOther } from './waiting.ts'
 
@@ -18,10 +18,10 @@ type Refused = Extract<Acquisition, { readonly held: HeldByOther }>
 /**
  * Takes the locks one after the other, or none: when one can't be had, those that were taken are given back. Everybody takes them
  * in the order of their names, so there is no circle of waiting (Havender, "Avoiding deadlock in multitasking systems", 1968). The
- * wait is for all of them.
+ * wait is for all of them, and `timeoutMs` counts from its end.
  */
 export async function acquireAll(requests: Requests): Promise<Acquisition> {
-  const taken: HeldLock[] = []
+  const taken: LeasedLock[] = []
   try {
     const refused = await takeAll(requests, taken)
     if (refused) {
@@ -31,6 +31,7 @@ export async function acquireAll(requests: Requests): Promise<Acquisition> {
     const asked = requests.flatMap(({ name }) => taken.filter((lock) => lock.name === name))
     const [only, ...others] = asked
     if (only && others.length === 0) return { lock: only }
+    for (const one of taken) one.limitTo(requests[0].timeoutMs)
     const lock = new LockSet(asked)
     lock.assertHeld() // the first ones may have been lost while we waited for the last
     return { lock }
@@ -40,11 +41,12 @@ export async function acquireAll(requests: Requests): Promise<Acquisition> {
   }
 }
 
-async function takeAll(requests: Requests, taken: HeldLock[]): Promise<Refused | undefined> {
+async function takeAll(requests: Requests, taken: LeasedLock[]): Promise<Refused | undefined> {
   const sinceMs = monotonic(requests[0])
   for (const request of requests.toSorted((a, b) => (a.name < b.name ? -1 : 1))) {
     const waitMs = Math.max(0, request.waitMs - elapsedMs(request, sinceMs))
-    const outcome = await acquire({ ...request, waitMs })
+    const timeoutMs = requests.length > 1 ? undefined : request.timeoutMs
+    const outcome = await acquire({ ...request, waitMs, timeoutMs })
     if (outcome.held) return { held: outcome.held, request }
     taken.push(outcome.lock)
   }
