@@ -84,7 +84,7 @@ const RETRY: Intervention = {
     if (state === 'stuck') return undefined
     if (state === 'running') return STILL_RUNNING
     if (state === 'completed')
-      return 'The operation is completed. "alonce settle --again" replaces a stored error. To run it once more as a new one, use: alonce forget'
+      return 'The operation is completed, and may have succeeded: see "alonce get". "alonce settle --again" replaces a stored error. To run it once more as a new one, use: alonce forget'
     return 'Nothing holds the operation back: the next call runs it.'
   },
   commandOf: (decision) => ({ type: 'once.unhold', ...decision }),

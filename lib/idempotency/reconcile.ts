@@ -1,4 +1,5 @@
-import { configInvalid } from '../errors.ts'
+import { readable } from '../check.ts'
+import { AlonceError, configInvalid, statusesOf } from '../errors.ts'
 import type { Fence } from '../records/record.ts'
 import type { Attempt, CallDecision } from './attempt.ts'
 import { giveBack } from './begin.ts'
@@ -12,7 +13,8 @@ import { unresolved } from './waiting.ts'
  * Has `decide` say what became of the attempt that this one has taken over. One owner at a time does that, under a fence and a
  * lease of its own. What it throws is the call's error, and the record stays held.
  *
- * @throws AlonceError `IN_PROGRESS` for `hold`, `RECORD_UNREADABLE`; OperationEndedError; and whatever `decide` throws
+ * @throws AlonceError `IN_PROGRESS` for `hold`, `RECORD_UNREADABLE`; OperationEndedError; and whatever `decide` throws, as the cause of
+ * `OUTCOME_UNCERTAIN` if it has a status of 4xx
  */
 export async function reconcile(attempt: Attempt, decide: Reconcile): Promise<CallDecision> {
   const decision = await decisionOf(attempt, decide)
@@ -65,9 +67,14 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
     // Nobody knows yet, so nothing is given back.
     claim.report('reconcile-failed', details())
     attempt.stop()
-    throw error
+    if (!readable(() => statusesOf(error).some(isRefusal))) throw error
+    const message = 'The reconcile function has failed: see the cause. Call again under the same key.'
+    throw new AlonceError('OUTCOME_UNCERTAIN', message, { key: claim.call.key, cause: error })
   }
 }
+
+/** A look-up's 404 would become the answer to a payment that may have been made, and no client repeats that. */
+const isRefusal = (status: number): boolean => status >= 400 && status < 500
 
 async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt> {
   const { key, plan } = claim.call

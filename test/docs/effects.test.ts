@@ -16,6 +16,21 @@ test('the guide’s release lets the next payment in, and when it is repeated, n
   expect([send(RELEASE, 'p1'), send(RESERVE, 'p3')]).toEqual([0, 0])
 })
 
+test('the guide’s look before the charge finds only a reservation that still stands', () => {
+  using shop = new DatabaseSync(':memory:')
+  shop.exec(ORDERS)
+  const look = shop.prepare(guide.match(/SELECT 1 FROM orders [^`]+/)?.[0] ?? '')
+  const mayChargeAfter = (sql: string, key: string) => {
+    shop.prepare(sql).run({ id: 'o1', key })
+    return ['p1', 'p2'].filter((one) => look.get({ id: 'o1', key: one }))
+  }
+  expect([mayChargeAfter(RESERVE, 'p1'), mayChargeAfter(RELEASE, 'p1'), mayChargeAfter(RESERVE, 'p2')]).toEqual([
+    ['p1'],
+    [],
+    ['p2'],
+  ])
+})
+
 function reserve(shop: DatabaseSync, key: string): boolean {
   if (shop.prepare(RESERVE).run({ id: 'o1', key }).changes) return true
   if (shop.prepare('SELECT status FROM orders').get()?.['status'] === 'paid') return false
