@@ -116,7 +116,3 @@ export class InvariantError extends Error {
 export function invariant(holds: boolean, message: () => string): asserts holds {
   if (!holds) throw new InvariantError(`Invariant broken, please report it: ${message()}`)
 }
-
-/** What a framework may answer an uncaught error with. h3 looks at the cause too. */
-export const statusesOf = (error: unknown): readonly number[] =>
-  [error, Object(error).cause].map(Object).flatMap(({ status, statusCode }) => [status, statusCode])

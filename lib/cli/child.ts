@@ -56,12 +56,6 @@ export class Child {
     return this.#process?.pid !== undefined
   }
 
-  /** Of the command itself, until it has ended. */
-  get #livePid(): number | undefined {
-    const { pid, exitCode, signalCode } = this.#process ?? {}
-    return exitCode === null && signalCode === null ? pid : undefined
-  }
-
   /** Waits for the command, and for its whole session: what a script has started with `&` is part of the job. @returns the exit status */
   async ended(): Promise<number> {
     const status = await this.#ended
@@ -80,39 +74,28 @@ export class Child {
   /** Only to the command itself: its steps would die of a signal that they do not expect. */
   tell(signal: NodeJS.Signals): void {
     // Not by `kill` of the process: that reports a failure as the event `error`.
-    const pid = this.#livePid
-    if (pid !== undefined) readable(() => process.kill(pid, signal))
+    const { pid, exitCode, signalCode } = this.#process ?? {}
+    if (pid !== undefined && exitCode === null && signalCode === null) readable(() => process.kill(pid, signal))
   }
 
-  /** Sends the signal, and SIGKILL after the grace. The second call sends SIGKILL at once. */
-  stop(signal: NodeJS.Signals, first: 'command' | 'all' = 'all'): void {
+  /**
+   * Sends the signal, and SIGKILL after the grace. The second call sends SIGKILL at once. Not to the command first: a shell that traps it
+   * would leave its step unwarned.
+   */
+  stop(signal: NodeJS.Signals): void {
     if (this.#stopping !== undefined) this.#send('SIGKILL')
-    else this.#stopping = this.#stop(signal, first)
+    else this.#stopping = this.#stop(signal)
   }
 
-  async #stop(signal: NodeJS.Signals, first: 'command' | 'all'): Promise<void> {
+  async #stop(signal: NodeJS.Signals): Promise<void> {
     const { runtime, graceMs } = this.#options
     const until = runtime.clock.monotonic() + graceMs
-    if (first === 'all') this.#send(signal)
-    else await this.#sendCommandFirst(signal, until - graceMs / 2)
+    this.#send(signal)
     while (this.#isAlive()) {
       // A step of another user does not get it: the lock is kept until that one has ended by itself.
       if (runtime.clock.monotonic() >= until) this.#send('SIGKILL')
       await sleep(runtime.timer, POLL_MS)
     }
-  }
-
-  /**
-   * A launcher passes the signal on, and many jobs end at a second one; a script may want to finish its step. But another script only waits
-   * for a step that has to hear of it: so the others get it when the command has ended, or at `untilMs`.
-   */
-  async #sendCommandFirst(signal: NodeJS.Signals, untilMs: number): Promise<void> {
-    const { clock, timer } = this.#options.runtime
-    this.tell(signal)
-    while (this.#livePid !== undefined && clock.monotonic() < untilMs) await sleep(timer, POLL_MS)
-    const own = this.#livePid
-    if (own === undefined) this.#send(signal)
-    else for (const { pid } of membersOf(own).members) if (pid !== own) readable(() => process.kill(pid, signal))
   }
 
   #isAlive(): boolean {
@@ -151,7 +134,7 @@ function signalGroup(group: number, signal: NodeJS.Signals | 0): boolean {
 const SHORTAGES: ReadonlySet<unknown> = new Set(['EMFILE', 'ENFILE', 'ENOMEM'])
 
 interface Seen {
-  readonly members: readonly { readonly pid: number; readonly isAlive: boolean; readonly group: number }[]
+  readonly members: readonly { readonly isAlive: boolean; readonly group: number }[]
   /** A shortage may hide some. */
   readonly isBlind: boolean
 }
@@ -174,11 +157,9 @@ function membersOf(session: number | undefined): Seen {
     const pids = look(() => readdirSync('/proc'))?.filter((name) => /^\d+$/.test(name) && !stats.has(name)) ?? []
     for (const pid of pids) stats.set(pid, look(() => readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? '')
   }
-  const members = [...stats].flatMap(([pid, stat]) => {
+  const members = [...stats.values()].flatMap((stat) => {
     const { 0: state, 2: group, 3: itsSession, 17: threads } = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return Number(itsSession) === session
-      ? [{ pid: Number(pid), isAlive: state !== 'Z' || Number(threads) > 1, group: Number(group) }]
-      : []
+    return Number(itsSession) === session ? [{ isAlive: state !== 'Z' || Number(threads) > 1, group: Number(group) }] : []
   })
   return { members, isBlind: isBlind && session !== undefined }
 }

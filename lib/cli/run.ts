@@ -129,8 +129,7 @@ async function runWithLock(session: Session, lock: Lock, { job, store }: JobOnSt
   // Until the lock is released, a signal must not end this process: it goes to the command.
   const removeListeners = session.host.onSignals(
     STOP_SIGNALS,
-    // The other two come from a terminal, which would send them to every step.
-    withoutEchoes(store.runtime.clock, (signal) => child.stop(signal, signal === 'SIGTERM' ? 'command' : 'all')),
+    withoutEchoes(store.runtime.clock, (signal) => child.stop(signal)),
   )
   // Ctrl-Z would stop the renewals, and not the command. So might a word about it, on a full pipe.
   const allowSuspending = session.host.onSignals(['SIGTSTP', 'SIGTTIN', 'SIGTTOU'], () => undefined)

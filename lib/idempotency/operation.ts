@@ -26,7 +26,7 @@ export interface Operation {
   readonly isProtected: boolean
   /**
    * The idempotency key for another system, such as a payment provider: the same for every attempt, after a failure and a
-   * takeover too. 43 characters of base64url. After a definite refusal of the other system take another name: `charge-2`.
+   * takeover too. 43 characters of base64url. Each effect needs a name of its own.
    */
   downstreamKey(name: string): string
   /**

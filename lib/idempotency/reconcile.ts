@@ -1,5 +1,5 @@
 import { readable } from '../check.ts'
-import { AlonceError, configInvalid, statusesOf } from '../errors.ts'
+import { AlonceError, configInvalid } from '../errors.ts'
 import type { Fence } from '../records/record.ts'
 import type { Attempt, CallDecision } from './attempt.ts'
 import { giveBack } from './begin.ts'
@@ -67,14 +67,19 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
     // Nobody knows yet, so nothing is given back.
     claim.report('reconcile-failed', details())
     attempt.stop()
-    if (!readable(() => statusesOf(error).some(isRefusal))) throw error
+    if (!readable(() => isRefusal(error))) throw error
     const message = 'The reconcile function has failed: see the cause. Call again under the same key.'
     throw new AlonceError('OUTCOME_UNCERTAIN', message, { key: claim.call.key, cause: error })
   }
 }
 
 /** A look-up's 404 would become the answer to a payment that may have been made, and no client repeats that. */
-const isRefusal = (status: number): boolean => status >= 400 && status < 500
+function isRefusal(error: unknown): boolean {
+  // h3 answers with the status of the cause too, hapi with that of the output.
+  const { cause, output } = Object(error)
+  const statuses = [error, cause, output].map(Object).flatMap(({ status, statusCode }) => [status, statusCode])
+  return statuses.some((status) => status >= 400 && status < 500)
+}
 
 async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt> {
   const { key, plan } = claim.call

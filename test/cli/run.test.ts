@@ -123,32 +123,12 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect(await running.ended()).toMatchObject({ status: 0, out: 'up\ntidied up\n' })
   })
 
-  test('L21 SIGTERM goes to the command first: a script that traps it finishes its step', async () => {
-    const script = 'trap : TERM; sh -c "echo up; sleep 2; echo booked"'
+  test('L21 a step gets SIGTERM too, though its script traps it', async () => {
+    const script = `trap : TERM; sh -c 'trap "echo drained; exit" TERM; echo up; while :; do sleep 0.1; done'; true`
     const running = (await newCli()).start('run', 'job', '--grace', '1h', '--', 'sh', '-c', script)
     await running.prints(/up/)
     running.signal('SIGTERM')
-    expect(await running.ended()).toMatchObject({ status: 0, out: 'up\nbooked\n' })
-  })
-
-  test.skipIf(process.platform !== 'linux').each([
-    ['SIGTERM', 'when the command has ended', '', '1h'],
-    ['SIGTERM', 'after half of the grace (Linux only)', 'trap : TERM;', '8s'],
-    ['SIGINT', 'at once, as from a terminal', 'trap : INT;', '1h'],
-  ] as const)('L21 a step gets %s %s', async (signal, _when, trap, grace) => {
-    const script = `${trap} sh -c 'trap "echo drained; exit" TERM INT; echo up; while :; do sleep 0.1; done'; true`
-    const running = (await newCli()).start('run', 'job', '--grace', grace, '--', 'sh', '-c', script)
-    await running.prints(/up/)
-    running.signal(signal)
     expect((await running.ended()).out).toBe('up\ndrained\n')
-  })
-
-  test('L21 the command gets SIGTERM once: many end at the second', async () => {
-    const script = 'trap "echo heard" TERM; echo up; while :; do sleep 0.1; done'
-    const running = (await newCli()).start('run', 'job', '--grace', '4s', '--', 'sh', '-c', script)
-    await running.prints(/up/)
-    running.signal('SIGTERM')
-    expect(await running.ended()).toMatchObject({ status: 137, out: 'up\nheard\n' })
   })
 
   test('a command that does not stop is killed after the grace, with its whole group, and at once at the second signal', async () => {

@@ -13,7 +13,7 @@ async function toldAfter(failure: unknown): Promise<unknown> {
   return pay()
 }
 
-test.each([{ status: 404 }, { statusCode: 400 }, { cause: { status: 404 } }])(
+test.each([{ status: 404 }, { statusCode: 400 }, { cause: { status: 404 } }, { output: { statusCode: 404 } }])(
   'a look-up that fails with %j is not told as the refusal of a payment that may have been made',
   async (failure) => {
     expect(await toldAfter(failure)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', statusCode: 503, cause: failure })

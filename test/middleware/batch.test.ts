@@ -508,11 +508,13 @@ test('I31 duplicates of a message that has run but is not stored are done too: r
   const ship = vi.fn()
   const handler = idempotentBatch(ship, {
     ...once(store),
-    key: () => 'k',
+    key: ({ messageId }) => (messageId === 'between' ? 'other' : 'k'),
     fingerprint: ({ body }) => body,
     onEvent: () => undefined,
   })
-  const Records = [message('a', {}, 'm1'), message('a', {}, 'm2'), message('a', {}, 'm3'), message('another payload', {}, 'm4')]
-  expect(identifiers(await world.run(handler({ Records }, context)))).toEqual(['m4'])
+  const Records = Object.entries({ m1: 'a', m2: 'a', between: 'b', m3: 'a', m4: 'another payload' }).map(([id, body]) =>
+    message(body, { group: 'g' }, id),
+  )
+  expect(identifiers(await world.run(handler({ Records }, context)))).toEqual(['between', 'm4'])
   expect(ship).toHaveBeenCalledOnce()
 })

@@ -1263,7 +1263,6 @@ test('isFinalStatus, where storeWhen gets the whole result, is told of, and noth
 
 test.each([
   ['stays held', { status: 404 }, 404, undefined, 409],
-  ['stays held', { cause: { status: 404 } }, 404, undefined, 409],
   ['stays held', { statusCode: 400 }, 400, undefined, 409],
   ['is stored if it is a refused payment', { statusCode: 402 }, 402, undefined, 402],
   ['is stored if the handler has chosen it', { status: 404 }, 400, undefined, 400],

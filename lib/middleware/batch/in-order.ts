@@ -56,7 +56,7 @@ export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Pr
     waitsFor[index] = -1
     const inTheWay = ahead.filter((earlier) => verdicts[earlier]?.as !== 'done')
     // A duplicate that is sent back would run it again.
-    const hasRun = inTheWay.every((earlier) => verdicts[earlier]?.as === 'unstored' && isDuplicate(task, tasks[earlier] as Task))
+    const hasRun = inTheWay.some((earlier) => verdicts[earlier]?.as === 'unstored' && isDuplicate(task, tasks[earlier] as Task))
     verdicts[index] = inTheWay.length === 0 ? await outcomeOf(task, limits) : { as: hasRun ? 'unstored' : 'behind-failure' }
     for (const later of behind) (waitsFor[later] as number)--
     from = Math.min(from, ...behind)

@@ -1,5 +1,5 @@
 import { readable } from '../../check.ts'
-import { AlonceError, configInvalid, statusesOf } from '../../errors.ts'
+import { AlonceError, configInvalid } from '../../errors.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
@@ -173,7 +173,7 @@ const DECLINED = 402
 
 /** Frameworks answer with the status of an error that nobody has caught: a ledger's 404 would be final, after the charge. */
 function comesOfStep(status: number, { checkpoints }: Attempt): boolean {
-  const hasStatus = (error: unknown) => readable(() => statusesOf(error).includes(status))
+  const hasStatus = (error: unknown) => readable(() => [Object(error).status, Object(error).statusCode].includes(status))
   return status >= 400 && status !== DECLINED && [...checkpoints.unknown.values()].some(hasStatus)
 }
 
