@@ -1,19 +1,15 @@
-import { AsyncLocalStorage } from 'node:async_hooks'
-import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
-import { isOver, keepOpen, type LeaseSignal, quietAtRelease, type Run, resultOf, trimmed } from '../lease/ended.ts'
-import type { LambdaContext } from '../lease/invocation.ts'
+import { type AlonceError, configInvalid, isAlonceError } from '../errors.ts'
+import { type LeaseSignal, quietAtRelease } from '../lease/ended.ts'
 import { type Grant, Lease } from '../lease/lease.ts'
 import { startTiming } from '../lease/timing.ts'
 import type { Hint } from '../records/command.ts'
-import type { Fence, Holder } from '../records/record.ts'
+import type { Fence } from '../records/record.ts'
 import { atMost, sleep } from '../runtime.ts'
-import { lateResultsOf, registered } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
-import type { Store } from '../stores/store.ts'
 import { type Fenced, type FencedOptions, type FencedWrite, fenced, type Guard } from './fenced.ts'
-import { noteFailure, noteRelease, releasesThrough, repeatOwed } from './own-releases.ts'
+import { noteFailure, noteRelease } from './own-releases.ts'
+import { track, untrack } from './release-all.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
-import type { Steps } from './steps.ts'
 
 /** A lock that we hold, for as long as its lease is trusted. */
 export interface Lock extends AsyncDisposable, Disposable {
@@ -276,124 +272,4 @@ export class LeasedLock implements HeldLock {
       throw error
     }
   }
-}
-
-interface Releasable {
-  /** @throws what the store has failed with */
-  giveBack(): Promise<void>
-}
-
-/**
- * The live handles of each store. Not in the store, which knows no handles, and not in a session that every wrapper would
- * have to be given: at a shutdown all locks matter, wherever they were taken. An entry lives as long as its lock is held, and the
- * set as long as its store, so nothing of an invocation outlives it here. Registered, so that two copies of this package in one
- * process see the same locks.
- */
-function heldThrough(store: Store): Set<Releasable> {
-  const all = registered<Set<Releasable>>('alonce.held')
-  const held = all.get(store) ?? new Set()
-  all.set(store, held)
-  return held
-}
-
-export const track = (store: Store, lock: Releasable): unknown => heldThrough(store).add(lock)
-
-export const untrack = (store: Store, lock: Releasable): unknown => heldThrough(store).delete(lock)
-
-export interface ReleasedAll {
-  /** With those whose release was on its way already, or had failed. */
-  readonly released: number
-  /** Why the others could not be released; each ends with its lease. */
-  readonly failed: readonly unknown[]
-}
-
-/**
- * Releases every lock that this process holds through `store`, each whatever happens to another. Never throws. For a
- * process that shuts down: the signals of the handles abort with `released`. It does not wait for the code under them: let that
- * end first. Except on Lambda, it waits for late results (`completion-failed`) and steps, until they have arrived or their leases have ended.
- *
- * @example
- * // `drain` waits for your handlers. `server.close` does not, if their clients have hung up.
- * process.on('SIGTERM', () => drain().then(() => releaseAll(store)).then(() => process.exit()))
- */
-export async function releaseAll(store: Store): Promise<ReleasedAll> {
-  repeatOwed(store)
-  const outcomes = await Promise.allSettled([
-    ...releasesThrough(store),
-    ...[...heldThrough(store)].map((lock) => lock.giveBack()),
-  ])
-  const failed = outcomes.filter((outcome) => outcome.status === 'rejected').map((outcome) => outcome.reason as unknown)
-  await lateResultsOf(store)
-  return { released: outcomes.length - failed.length, failed }
-}
-
-/** `lock` is `undefined` where the code runs unprotected: an outer lock must not be taken for this one. */
-interface Holding extends Run {
-  readonly lock: HeldLock | undefined
-  /** Of the code that called this code. */
-  outer: Holding | undefined
-}
-
-/** Registered, as the live handles are. */
-const HOLDING = Symbol.for('alonce.locks')
-
-function holding(): AsyncLocalStorage<Holding> {
-  const registry = globalThis as { [HOLDING]?: AsyncLocalStorage<Holding> }
-  registry[HOLDING] ??= new AsyncLocalStorage()
-  return registry[HOLDING]
-}
-
-/**
- * The innermost lock that the running code was called under, by `withLock` or `makeLocked`. A middleware can't
- * reach into the handler's calls: under `locked()` the handle is `context.alonce.lock`.
- *
- * Call it before you put work into a queue: a job may start in the context of the one before it, and would find that one's lock.
- *
- * @throws AlonceError `CONFIG_INVALID` where there is none, or its code has ended
- */
-export function currentLock(): Lock {
-  const current = holding().getStore()
-  if (current?.lock && !isOver(current)) return current.lock
-  const why =
-    current && !isOver(current)
-      ? 'this code runs unprotected, because the store could not be reached and onStoreUnavailable is "run-unprotected"'
-      : 'this code was not called by withLock or by a function of makeLocked, or that call has ended: ask before you queue work (under the middleware locked() use context.alonce.lock)'
-  throw new AlonceError('CONFIG_INVALID', `There is no current lock: ${why}.`)
-}
-
-export function runHolding<R>(lock: HeldLock | undefined, fn: () => R, steps?: Steps): Promise<Awaited<R>> {
-  const outer = trimmed(holding().getStore())
-  const run: Holding = { lock, outer, busy: 0, steps: steps ?? outer?.steps }
-  return keepOpen(run, () => {
-    const returned = holding().run(run, () => resultOf(fn))
-    return steps?.after(returned) ?? returned
-  })
-}
-
-/**
- * The one of these locks that the running code was called under: to wait for it would be to wait for itself. A middleware can't call the
- * handler under its lock: it puts the handle into the context.
- */
-export function ownLock(requests: readonly LockRequest[], context: Exposing | undefined): LockRequest | undefined {
-  const heldAs = (lock: Partial<HeldLock> | undefined) => requests.find((request) => lock?.isOn?.(request))
-  let own = heldAs(context?.alonce?.lock)
-  for (let at = holding().getStore(); at && !own; at = at.outer) own = heldAs(at.lock)
-  return own
-}
-
-interface Exposing extends LambdaContext {
-  readonly alonce?: { readonly lock?: Partial<HeldLock> }
-}
-
-/** The same through another store object, which may be for the same table: only the record's owner tells. */
-export function isOwnGrant({ owner }: Holder): boolean {
-  for (let at = holding().getStore(); at; at = at.outer) {
-    if (at.lock?.locks.some((lock) => lock.owner === owner && lock.remainingMs() > 0)) return true
-  }
-  return false
-}
-
-export function heldByCaller({ name }: LockRequest): AlonceError {
-  const message = `The lock "${name}" is held by the code that asks for it, which would wait for itself. Take it once, around both; the handle is currentLock().`
-  return new AlonceError('HELD_BY_CALLER', message, { key: name })
 }

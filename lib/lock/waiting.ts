@@ -8,10 +8,12 @@ import type { ClockReading } from '../records/time.ts'
 import { sleep } from '../runtime.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { backOffFurther, pauseOf, startBackOff } from './back-off.ts'
-import { isOwnGrant, LeasedLock, type LockGrant, track, untrack } from './lock.ts'
+import { isOwnGrant } from './current-lock.ts'
+import { LeasedLock, type LockGrant } from './lock.ts'
 import { type Releases, releasesOf, repeatFailed, takeBack } from './own-releases.ts'
 import { newOwner, QueuePlace } from './queue-place.ts'
 import { RecordReader } from './record-reader.ts'
+import { track, untrack } from './release-all.ts'
 import { elapsedMs, type LockRequest, monotonic, report } from './request.ts'
 
 type Granted = Pick<LockGrant, 'fence' | 'expiresAtMs' | 'hint'> & Pick<Won, 'reason'>

@@ -455,7 +455,7 @@ const bugs = {
       replace: 'backOff',
     },
   ],
-  'lock/lock.ts': [
+  'lock/current-lock.ts': [
     {
       name: 'code waits for a lock that it holds itself',
       find: '  return own\n}\n\ninterface Exposing',
