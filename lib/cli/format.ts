@@ -180,3 +180,5 @@ export const moment = (ms: number, { now, hasOwnTime }: StoreClock): string =>
   `${relativeTime(ms, now)}${hasOwnTime ? '' : ` (${iso(ms) ?? 'never'})`}`
 
 export const ending = (ms: number, clock: StoreClock): string => `${ms > clock.now ? 'ends' : 'ended'} ${moment(ms, clock)}`
+
+export const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(bytes < 1e7 ? 1 : 0)} MB`

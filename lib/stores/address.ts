@@ -89,7 +89,7 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
     const keepMs = keep === undefined ? undefined : Number(keep)
     const urls = rest.split(/\s+/).filter((url) => url !== '')
     if (new Set(urls).size < urls.length) throw invalid('names a database twice in its quorum. Name each member once.')
-    const members = urls.map(addressOf)
+    const members = urls.map(memberAddress)
     const databases = members.filter(
       (member) => member.kind === 'sqlite' || member.kind === 'postgres' || member.kind === 'redis',
     )
@@ -114,6 +114,15 @@ export function addressOf(url: string | undefined): Address {
   if (scheme !== undefined && Object.hasOwn(SCHEMES, scheme))
     return SCHEMES[scheme]?.(scheme + url.trim().slice(scheme.length)) as Address
   throw invalid(`must begin with ${KNOWN}${scheme === undefined ? '' : `, not with "${scheme}:"`}.`)
+}
+
+function memberAddress(url: string, index: number): Address {
+  if (url.startsWith('keepMs'))
+    throw invalid(
+      'must have keepMs once, in whole milliseconds, and before its members: "quorum: keepMs=2592000000 postgres://… …".',
+    )
+  if (!url.includes(':')) throw invalid(`has no URL as member ${index + 1} of its quorum. Is an environment variable not set?`)
+  return addressOf(url)
 }
 
 function postgresAddress(text: string): Address {

@@ -8,10 +8,10 @@ import { ClusterLink } from '../../stores/raft/cluster-link.ts'
 import { decodeRecord } from '../../stores/raft/codec.ts'
 import { type Endpoint, endpointsAt } from '../../stores/raft/endpoint.ts'
 import type { Backend, Finding, ListPage, ListQuery } from '../backend.ts'
-import { iso } from '../format.ts'
+import { iso, megabytes } from '../format.ts'
 import { UsageError } from '../host.ts'
 import { positionOf, restOf, startOf } from '../position.ts'
-import { leaderOf, megabytes } from './requests.ts'
+import { leaderOf } from './requests.ts'
 
 export function openRaft(address: RaftAddress): Backend {
   const endpoints = endpointsAt(address)

@@ -4,11 +4,11 @@ import { AlonceError, isAlonceError } from '../../errors.ts'
 import { systemRuntime } from '../../runtime.ts'
 import { checkBackup } from '../../server/backup.ts'
 import { endpointsAt } from '../../stores/raft/endpoint.ts'
-import { CLEAR_LINE, columns, durationText, iso } from '../format.ts'
+import { CLEAR_LINE, columns, durationText, iso, megabytes } from '../format.ts'
 import { STATUS, UsageError } from '../host.ts'
 import type { Session } from '../session.ts'
 import { membersText } from './members.ts'
-import { bestOf, fetched, megabytes } from './requests.ts'
+import { bestOf, fetched } from './requests.ts'
 
 /** `alonce status`: ends with 1 unless the server grants locks, and all members answer. */
 export async function status(session: Session): Promise<number> {

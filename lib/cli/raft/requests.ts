@@ -10,8 +10,6 @@ import { whyUnanswered } from '../unanswered.ts'
 
 const SILENCE_MS = 10_000
 
-export const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(bytes < 1e7 ? 1 : 0)} MB`
-
 export async function fetched(
   endpoint: Endpoint,
   path: string,

@@ -9,7 +9,7 @@ import { isRegister } from '../../stores/quorum/register.ts'
 import { type Row, withoutArguments } from '../../stores/rows/rows.ts'
 import { nameIn } from '../../stores/sqlite-rows.ts'
 import type { Finding } from '../backend.ts'
-import { durationText } from '../format.ts'
+import { durationText, megabytes } from '../format.ts'
 import { pagesOf } from './pages.ts'
 import { CREATE_TABLE, postgresFindings } from './postgres.ts'
 import { redisFindings } from './redis.ts'
@@ -120,7 +120,10 @@ async function findingsOf(database: Exclude<Database, { readonly kind: 'quorum' 
   if (database.kind === 'redis') return redisFindings(database)
   // The first request of all makes the table, and sets the journal mode.
   await database.rows.load(PROBE)
-  return [journalFinding(database.path), ...damageIn(database.path), await placeFinding(nameIn(database.path))]
+  const { type, bavail, bsize, blocks } = await statfs(dirname(nameIn(database.path)))
+  // Some file systems tell no size.
+  const room = blocks > 0 ? lackOfRoom(bavail * bsize) : []
+  return [journalFinding(database.path), ...damageIn(database.path), placeFinding(type), ...room]
 }
 
 function pragma(path: string, name: string): string {
@@ -161,9 +164,8 @@ const NETWORKS: ReadonlyMap<number, string> = new Map([
 ])
 const OVERLAY = 0x794c7630
 
-async function placeFinding(path: string): Promise<Finding> {
+function placeFinding(type: number): Finding {
   const check = 'sqlite.file-system'
-  const { type } = await statfs(dirname(path))
   const network = NETWORKS.get(type >>> 0)
   if (network !== undefined) {
     return {
@@ -180,6 +182,14 @@ async function placeFinding(path: string): Promise<Finding> {
     found: 'a layer of this container: the file goes with it, and other containers do not see it',
     remedy: 'Put it on a volume of this machine.',
   }
+}
+
+const MIN_FREE_BYTES = 50e6
+
+function lackOfRoom(freeBytes: number): readonly Finding[] {
+  if (freeBytes >= MIN_FREE_BYTES) return []
+  const remedy = 'Make room: on a full disk no result can be stored. Do not delete the files that end with -wal and -shm.'
+  return [{ check: 'sqlite.disk', severity: 'warning', found: `${megabytes(freeBytes)} free`, remedy }]
 }
 
 const CLOCK_SPREAD_MS = 1000
