@@ -1,5 +1,5 @@
 import { readable } from '../check.ts'
-import { AlonceError, configInvalid } from '../errors.ts'
+import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import type { Fence } from '../records/record.ts'
 import type { Attempt, CallDecision } from './attempt.ts'
 import { giveBack } from './begin.ts'
@@ -68,8 +68,9 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
     claim.report('reconcile-failed', details())
     attempt.stop()
     if (!readable(() => isRefusal(error))) throw error
+    const retryAfterMs = isAlonceError(error) ? error.retryAfterMs : undefined
     const message = 'The reconcile function has failed: see the cause. Call again under the same key.'
-    throw new AlonceError('OUTCOME_UNCERTAIN', message, { key: claim.call.key, cause: error })
+    throw new AlonceError('OUTCOME_UNCERTAIN', message, { key: claim.call.key, cause: error, retryAfterMs })
   }
 }
 

@@ -42,6 +42,8 @@ export interface LeaderHandler {
 const READS_PER_LEASE = 10
 const MIN_READ_MS = 250
 const MAX_READ_MS = 3000
+/** Causes may go in a circle. */
+const MAX_DEPTH = 8
 const BACK_OFF_MS = [500, 30_000] as const
 /** Timers can't wait for longer: 25 days. */
 const LONGEST_TIMER_MS = 2_147_483_647
@@ -132,10 +134,19 @@ async function lead(lock: LeasedLock, handler: LeaderHandler, request: LockReque
 }
 
 /** After a stop, a last write that times out is a failure, and so is one of several. */
-function isOnlyAbort(error: unknown, signal: AbortSignal): boolean {
+function isOnlyAbort(error: unknown, signal: AbortSignal, depth = 0): boolean {
   if (error === signal.reason) return true
-  if (error instanceof AggregateError && error.errors.length > 0) return error.errors.every((one) => isOnlyAbort(one, signal))
-  return Object(error).name !== 'TimeoutError' && comesOfAbort(error)
+  if (Object(error).name === 'TimeoutError') return false
+  const parts = depth < MAX_DEPTH ? partsOf(error) : []
+  return parts.length === 0 ? comesOfAbort(error) : parts.every((part) => isOnlyAbort(part, signal, depth + 1))
+}
+
+function partsOf(error: unknown): readonly unknown[] {
+  if (isAlonceError(error)) return []
+  if (error instanceof AggregateError) return error.errors
+  const { cause, suppressed, error: disposal } = Object(error)
+  // The cause of an abort may be any reason that somebody has given.
+  return suppressed && disposal ? [suppressed, disposal] : [cause].filter(comesOfAbort)
 }
 
 /** Its timer keeps the process alive, whatever `onLeading` returns, and also while that is pending. */

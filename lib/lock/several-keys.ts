@@ -59,18 +59,21 @@ async function giveBack(taken: readonly HeldLock[]): Promise<void> {
 
 /** Several locks as one: it is over as soon as one of them is. */
 class LockSet implements HeldLock {
-  readonly locks: readonly HeldLock[]
+  readonly #locks: readonly HeldLock[]
   #signal: LeaseSignal | undefined
 
   constructor(locks: readonly HeldLock[]) {
-    this.locks = locks
+    this.#locks = locks
   }
 
+  get locks(): readonly HeldLock[] {
+    return [...this.#locks]
+  }
   get name(): string {
-    return this.locks.map((lock) => lock.name).join(', ')
+    return this.#locks.map((lock) => lock.name).join(', ')
   }
   get fences(): { readonly [name: string]: Fence } {
-    return Object.fromEntries(this.locks.map((lock) => [lock.name, lock.fence]))
+    return Object.fromEntries(this.#locks.map((lock) => [lock.name, lock.fence]))
   }
   get fence(): Fence {
     throw ofEach('fence', 'fences[name]')
@@ -80,28 +83,28 @@ class LockSet implements HeldLock {
   }
   get signal(): LeaseSignal {
     // Each looks at the clocks when it is asked for.
-    const signals = this.locks.map((lock) => lock.signal)
+    const signals = this.#locks.map((lock) => lock.signal)
     this.#signal ??= anyOf(signals)
     return this.#signal
   }
   get hasEndedEarly(): boolean {
-    return this.locks.some((lock) => lock.hasEndedEarly)
+    return this.#locks.some((lock) => lock.hasEndedEarly)
   }
 
   // Fields, so that they work without their lock: `work().finally(lock.release)`.
-  readonly remainingMs = (): number => Math.min(...this.locks.map((lock) => lock.remainingMs()))
+  readonly remainingMs = (): number => Math.min(...this.#locks.map((lock) => lock.remainingMs()))
 
   readonly assertHeld = (): void => {
-    for (const lock of this.locks) lock.assertHeld()
+    for (const lock of this.#locks) lock.assertHeld()
   }
 
   readonly renew = (): Promise<void> =>
     quietAtRelease(this, async () => {
-      await Promise.all(this.locks.map((lock) => lock.renew()))
+      await Promise.all(this.#locks.map((lock) => lock.renew()))
     })
 
   readonly release = async (): Promise<void> => {
-    await Promise.all(this.locks.toReversed().map((lock) => lock.release()))
+    await Promise.all(this.#locks.toReversed().map((lock) => lock.release()))
   }
 
   guard(): never {
@@ -113,23 +116,23 @@ class LockSet implements HeldLock {
   }
 
   stop(): void {
-    for (const lock of this.locks) lock.stop()
+    for (const lock of this.#locks) lock.stop()
   }
 
   silence(): void {
-    for (const lock of this.locks) lock.silence()
+    for (const lock of this.#locks) lock.silence()
   }
 
   isOn(request: LockRequest): boolean {
-    return this.locks.some((lock) => lock.isOn(request))
+    return this.#locks.some((lock) => lock.isOn(request))
   }
 
   [Symbol.dispose](): void {
-    for (const lock of this.locks) lock[Symbol.dispose]()
+    for (const lock of this.#locks) lock[Symbol.dispose]()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await giveBack(this.locks)
+    await giveBack(this.#locks)
   }
 }
 

@@ -1,4 +1,4 @@
-import { withIdempotency } from 'alonce'
+import { AlonceError, withIdempotency } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { expect, test } from 'vitest'
 import { World } from '../support/world.ts'
@@ -26,3 +26,8 @@ test.each([{ status: 500 }, new TypeError('a mistake'), null])(
     expect(await toldAfter(failure)).toBe(failure)
   },
 )
+
+test('a look-up that finds a lock held keeps the time after which to call again', async () => {
+  const held = new AlonceError('LOCK_HELD', 'held', { retryAfterMs: 7000 })
+  expect(await toldAfter(held)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', headers: { 'Retry-After': '7' } })
+})

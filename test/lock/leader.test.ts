@@ -27,9 +27,15 @@ test('a failure of onLost is told at once: the work that it was to stop may neve
 })
 
 const ABORT = new DOMException('', 'AbortError')
+const TIME_OUT = new DOMException('', 'TimeoutError')
+const CIRCLE = Object.assign(new Error(), { name: 'AbortError' })
+CIRCLE.cause = CIRCLE
 
 test.each([
-  ['a time-out of the last write', new DOMException('', 'TimeoutError'), 'rejected'],
+  ['a time-out of the last write', TIME_OUT, 'rejected'],
+  ['a time-out that a client has wrapped', new Error('not booked', { cause: TIME_OUT }), 'rejected'],
+  ['a disposal that fails after an abort', new SuppressedError(new Error('not flushed'), ABORT), 'rejected'],
+  ['an abort that is its own cause', CIRCLE, 'fulfilled'],
   ['a failure beside an abort', new AggregateError([ABORT, new Error('not booked')]), 'rejected'],
   ['aborts alone', new AggregateError([ABORT, new Error('cut', { cause: ABORT })]), 'fulfilled'],
 ])('after a stop, only an abort is no failure: %s', async (_, error, status) => {

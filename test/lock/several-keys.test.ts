@@ -36,3 +36,9 @@ test('the end of one lock stops a call within, also after another has been relea
   await expect(world.run(outer)).rejects.toMatchObject({ reason: 'deadline' })
   expect(inner).not.toHaveBeenCalled()
 })
+
+test('all locks are released, whatever the function does to their list', async () => {
+  const options = { store: memoryStore(), keys: ['a', 'b'], waitMs: 0 }
+  await withLock(options, ({ locks }) => (locks as unknown[]).pop())
+  expect(await withLock(options, () => 'free')).toBe('free')
+})

@@ -1,5 +1,6 @@
 import { STATUS_CODES } from 'node:http'
 import { type AlonceError, type ErrorCode, isAlonceError } from '../../errors.ts'
+import { escapePart } from '../../records/key.ts'
 import type { HttpSettings, ProblemStatuses } from './options.ts'
 import { type Asked, TOO_MANY_PARAMETERS } from './request.ts'
 
@@ -17,6 +18,7 @@ const STATUS_OF: { readonly [code in ErrorCode]?: keyof ProblemStatuses | 500 } 
   FINGERPRINT_MISMATCH: 'mismatch',
   STORE_UNAVAILABLE: 'unavailable',
   OUTCOME_UNCERTAIN: 'unavailable',
+  LEASE_EXPIRED: 'unavailable',
   RESULT_TOO_LARGE: 500,
   RESULT_NOT_SERIALIZABLE: 500,
 }
@@ -28,6 +30,8 @@ export function problemOf(error: unknown, settings: HttpSettings, { key, request
   // No other payload that can't be compared is the client's doing.
   if (error.code === 'KEY_INVALID' && request.query === 'too-long' && !settings.fingerprint)
     return problem(settings.statuses.badKey, error.code, { type: settings.documentationUrl, detail: TOO_MANY_PARAMETERS })
+  // A lease around this call must end by its error, and an old context is the server's mistake.
+  if (error.code === 'LEASE_EXPIRED' && !error.key?.startsWith(`once/${escapePart(settings.plan.operation)}/`)) return undefined
   const status = STATUS_OF[error.code]
   if (status === undefined) return undefined
   const detail = error.code === 'KEY_MISSING' ? missingDetail(settings, key.is === 'given') : detailOf(error)
@@ -85,6 +89,7 @@ function detailOf({ code }: AlonceError): string {
     case 'STORE_UNAVAILABLE':
       return 'The request was not handled. Send it again later, under the same key.'
     case 'OUTCOME_UNCERTAIN':
+    case 'LEASE_EXPIRED':
       return 'What became of the request is not known yet. Send it again later, under the same key.'
     default:
       return 'The request has been handled, but its response could not be kept, so it can’t be repeated.'

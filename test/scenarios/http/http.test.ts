@@ -1,5 +1,6 @@
 import { currentOperation } from 'alonce'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
 import { outcome, work } from '../idempotency/stage.ts'
 import type { Answer } from './entrances.ts'
 import { counting, open, payment, places, problem, text } from './stage.ts'
@@ -282,6 +283,19 @@ describe.each(places)('$name', (place) => {
     expect([seen.status, seen.headers['retry-after'], problem(seen).code]).toEqual([503, '1', 'OUTCOME_UNCERTAIN'])
     newer.finish({ status: 201, body: 'of B' })
     expect(text(await s.world.run(second))).toBe('of B')
+  })
+
+  test('a begin that has used up its lease is a 503, and the retry runs: at a rejection some hosts exit', async () => {
+    const s = await open(place)
+    const { handle, runs } = counting()
+    const { client, call } = s.serve(handle, { leaseMs: 3000 })
+    const execute = s.app.store.execute.bind(s.app.store)
+    vi.spyOn(s.app.store, 'execute').mockImplementationOnce((...sent) =>
+      execute(...sent).finally(() => sleep(s.app.store.runtime.timer, 4000)),
+    )
+    const seen = await s.world.run(client(payment()))
+    expect([seen.status, seen.headers['retry-after'], problem(seen).code, runs()]).toEqual([503, '1', 'LEASE_EXPIRED', 0])
+    expect(text(await call(payment()))).toBe('payment 1')
   })
 
   test('statuses are configurable', async () => {
