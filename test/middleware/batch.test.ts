@@ -512,9 +512,30 @@ test('I31 duplicates of a message that has run but is not stored are done too: r
     fingerprint: ({ body }) => body,
     onEvent: () => undefined,
   })
-  const Records = Object.entries({ m1: 'a', m2: 'a', between: 'b', m3: 'a', m4: 'another payload' }).map(([id, body]) =>
+  const Records = Object.entries({ m1: 'a', m2: 'a', between: 'b', m3: 'a', m4: 'another payload', m5: 'a' }).map(([id, body]) =>
     message(body, { group: 'g' }, id),
   )
   expect(identifiers(await world.run(handler({ Records }, context)))).toEqual(['between', 'm4'])
   expect(ship).toHaveBeenCalledOnce()
+})
+
+test.each([
+  ['throughout', () => true],
+  ['for the first', (request: number) => request === 1],
+  ['after the first', (request: number) => request > 2],
+])('I31 duplicates in a batch run once with run-unprotected too, if the store is away %s', async (_, isAway) => {
+  const store = memoryStore()
+  const execute = store.execute.bind(store)
+  const away = new AlonceError('STORE_UNAVAILABLE', 'Away.', { maybeApplied: false })
+  let requests = 0
+  vi.spyOn(store, 'execute').mockImplementation((command) => (isAway(++requests) ? Promise.reject(away) : execute(command)))
+  const shipped: string[] = []
+  const handler = idempotentBatch(({ messageId }) => shipped.push(messageId), {
+    ...once(store),
+    key: ({ body }) => body,
+    onStoreUnavailable: 'run-unprotected',
+    onEvent: () => undefined,
+  })
+  const Records = [...'aaba'].map((body, at) => message(body, { group: 'g' }, `m${at}`))
+  expect([identifiers(await handler({ Records }, context)), shipped]).toEqual([[], ['m0', 'm2']])
 })

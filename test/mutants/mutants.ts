@@ -592,8 +592,8 @@ const bugs = {
   'middleware/batch/in-order.ts': [
     {
       name: 'a message group continues after its first failure',
-      find: "verdicts[earlier]?.as !== 'done'",
-      replace: "verdicts[earlier]?.as === 'out-of-time'",
+      find: "verdicts[earlier]?.as === 'done'",
+      replace: "verdicts[earlier]?.as !== 'out-of-time'",
     },
   ],
   'middleware/batch/runner.ts': [

@@ -12,8 +12,8 @@ export interface Task {
   readonly orderKeys: readonly string[]
   /** Of its key and its payload: duplicates have the same. */
   readonly identity?: () => string | undefined
-  /** Rejects when the record has failed. */
-  readonly run: (mayStart: () => boolean) => Promise<Ran>
+  /** Rejects when the record has failed. `hasRun`: a duplicate in this batch has, whatever the store knows. */
+  readonly run: (mayStart: () => boolean, hasRun: boolean) => Promise<Ran>
 }
 
 /**
@@ -44,6 +44,8 @@ export interface LoopLimits {
 export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Promise<readonly RecordOutcome[]> {
   const verdicts: RecordOutcome[] = new Array(tasks.length)
   const lanes = lanesOf(tasks)
+  /** By identity. */
+  const ran = new Map<string | undefined, 'done' | 'unstored'>()
   /** For how many records each one waits. -1: it has started. */
   const waitsFor = lanes.map(({ ahead }) => ahead.length)
   /** None before it is ready. */
@@ -54,10 +56,13 @@ export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Pr
     const { task, ahead, behind } = lanes[index] as Lanes
     running++
     waitsFor[index] = -1
-    const inTheWay = ahead.filter((earlier) => verdicts[earlier]?.as !== 'done')
-    // A duplicate that is sent back would run it again.
-    const hasRun = inTheWay.some((earlier) => verdicts[earlier]?.as === 'unstored' && isDuplicate(task, tasks[earlier] as Task))
-    verdicts[index] = inTheWay.length === 0 ? await outcomeOf(task, limits) : { as: hasRun ? 'unstored' : 'behind-failure' }
+    const identity = ahead.length + behind.length > 0 ? task.identity?.() : undefined
+    const before = ran.get(identity)
+    const verdict: RecordOutcome = ahead.every((earlier) => verdicts[earlier]?.as === 'done')
+      ? await outcomeOf(task, limits, before !== undefined)
+      : { as: before === 'unstored' ? before : 'behind-failure' } // a duplicate that is sent back would run it again
+    if (identity !== undefined && (verdict.as === 'done' || verdict.as === 'unstored')) ran.set(identity, verdict.as)
+    verdicts[index] = verdict
     for (const later of behind) (waitsFor[later] as number)--
     from = Math.min(from, ...behind)
     running--
@@ -73,11 +78,6 @@ export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Pr
         wake = resolve
       })
   }
-}
-
-function isDuplicate(task: Task, other: Task): boolean {
-  const identity = task.identity?.()
-  return identity !== undefined && identity === other.identity?.()
 }
 
 /** A record, and the indexes of its neighbours with each of its order keys. */
@@ -99,10 +99,10 @@ function lanesOf(tasks: readonly Task[]): readonly Lanes[] {
   return all
 }
 
-async function outcomeOf(task: Task, { mayStart }: LoopLimits): Promise<RecordOutcome> {
+async function outcomeOf(task: Task, { mayStart }: LoopLimits, hasRun: boolean): Promise<RecordOutcome> {
   try {
     if (!mayStart()) return { as: 'out-of-time' }
-    return { as: (await task.run(mayStart)) === 'unstored' ? 'unstored' : 'done' }
+    return { as: (await task.run(mayStart, hasRun)) === 'unstored' ? 'unstored' : 'done' }
   } catch (error) {
     return error instanceof OutOfTime ? { as: 'out-of-time' } : { as: 'failed', error }
   }

@@ -102,8 +102,8 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
     (orderKey) => orderKey !== undefined,
   )
   const known = source.isRetry(record) ? { ...plan, refusalFirst: refusalByReading } : plan
-  const run: Task['run'] = (mayStart) =>
-    runRecord(known, { ...call, args: [record], mayStart }, () => handler(record, call.context))
+  const run: Task['run'] = (mayStart, hasRun) =>
+    runRecord(known, { ...call, args: [record], mayStart }, () => (hasRun ? undefined : handler(record, call.context)))
   return { orderKeys, run, identity: () => key && readable(() => JSON.stringify([key, plan.fingerprint?.([])])) }
 }
 
