@@ -14,7 +14,7 @@ import { unresolved } from './waiting.ts'
  * lease of its own. What it throws is the call's error, and the record stays held.
  *
  * @throws AlonceError `IN_PROGRESS` for `hold`, `RECORD_UNREADABLE`; OperationEndedError; and whatever `decide` throws, as the cause of
- * `OUTCOME_UNCERTAIN` if it has a status of 4xx
+ * `OUTCOME_UNCERTAIN` if it has a status of 2xx to 4xx
  */
 export async function reconcile(attempt: Attempt, decide: Reconcile): Promise<CallDecision> {
   const decision = await decisionOf(attempt, decide)
@@ -67,19 +67,19 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
     // Nobody knows yet, so nothing is given back.
     claim.report('reconcile-failed', details())
     attempt.stop()
-    if (!readable(() => isRefusal(error))) throw error
+    if (!readable(() => looksFinal(error))) throw error
     const retryAfterMs = isAlonceError(error) ? error.retryAfterMs : undefined
     const message = 'The reconcile function has failed: see the cause. Call again under the same key.'
     throw new AlonceError('OUTCOME_UNCERTAIN', message, { key: claim.call.key, cause: error, retryAfterMs })
   }
 }
 
-/** A look-up's 404 would become the answer to a payment that may have been made, and no client repeats that. */
-function isRefusal(error: unknown): boolean {
-  // h3 answers with the status of the cause too, hapi with that of the output.
+/** A look-up's 404, or the 200 of one that broke off, would become the answer to the payment, and no client repeats that. */
+function looksFinal(error: unknown): boolean {
+  // h3 answers with the status of the cause too, hapi with that of the output, and Feathers with the code.
   const { cause, output } = Object(error)
-  const statuses = [error, cause, output].map(Object).flatMap(({ status, statusCode }) => [status, statusCode])
-  return statuses.some((status) => status >= 400 && status < 500)
+  const statuses = [error, cause, output].map(Object).flatMap(({ status, statusCode, code }) => [status, statusCode, code])
+  return statuses.some((status) => status >= 200 && status < 500)
 }
 
 async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt> {

@@ -10,7 +10,8 @@ const onCrashOfGuide = new Function('charges', `return ${/^ {2}onCrash: (\{$.+?^
 
 test.each([
   ['paid', 2, 201, 1],
-  ['declined', 2, 402, 1],
+  ['declined', 2, 409, 1],
+  ['declined', 10, 402, 1],
   ['pending', 10, 409, 1],
   [undefined, 2, 409, 1],
   [undefined, 10, 200, 2],

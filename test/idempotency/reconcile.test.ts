@@ -13,12 +13,17 @@ async function toldAfter(failure: unknown): Promise<unknown> {
   return pay()
 }
 
-test.each([{ status: 404 }, { statusCode: 400 }, { cause: { status: 404 } }, { output: { statusCode: 404 } }])(
-  'a look-up that fails with %j is not told as the refusal of a payment that may have been made',
-  async (failure) => {
-    expect(await toldAfter(failure)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', statusCode: 503, cause: failure })
-  },
-)
+test.each([
+  { status: 404 },
+  { statusCode: 400 },
+  { status: 200 },
+  { status: 302 },
+  { code: 404 },
+  { cause: { status: 404 } },
+  { output: { statusCode: 404 } },
+])('a look-up that fails with %j is not told as the answer to a payment that may have been made', async (failure) => {
+  expect(await toldAfter(failure)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', statusCode: 503, cause: failure })
+})
 
 test.each([{ status: 500 }, new TypeError('a mistake'), null])(
   'another failure of a look-up comes out as it is: %j',

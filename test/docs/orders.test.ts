@@ -1,0 +1,182 @@
+import { randomUUID } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { DatabaseSync, type SQLInputValue } from 'node:sqlite'
+import { currentOperation, makeIdempotent } from 'alonce'
+import { memoryStore } from 'alonce/memory'
+import { faultyStore } from 'alonce/testing'
+import { transform } from 'esbuild'
+import pg from 'pg'
+import { expect, onTestFinished, test } from 'vitest'
+import { sleep } from '../../lib/runtime.ts'
+import { SeededRandom } from '../simulation/random.ts'
+import { serverMissing, serverUrl } from '../support/servers.ts'
+import { World } from '../support/world.ts'
+
+const guide = readFileSync(new URL('../../docs/guides/orders.md', import.meta.url), 'utf8')
+const [, TABLE = '', , RECIPE = ''] = guide.split(/```\w*/)
+const WITHOUT_HOLD = RECIPE.replace(/^ {2}on(Crash|Error):.*$/gm, '')
+
+type Recipe = (given: object) => (orderId: string, key: string) => Promise<string>
+
+async function compiled(text: string): Promise<Recipe> {
+  const { code } = await transform(text.replace(/^import .*/m, '').replace('  store,', 'store, waitMs: 0, onEvent() {},'), {
+    loader: 'ts',
+  })
+  const make = new Function('currentOperation', 'makeIdempotent', '{ store, sql, provider }', `${code}; return pay`)
+  return (given) => make(currentOperation, makeIdempotent, given)
+}
+
+const sqlOf =
+  (database: DatabaseSync) =>
+  (text: string, ...values: SQLInputValue[]) =>
+    database.prepare(text).all(Object.fromEntries(values.map((value, index) => [`$${index + 1}`, value])))
+
+/** One order. Requests are lost, unanswered or late, and machines lose the store. */
+class Shop {
+  readonly world = new World()
+  readonly charges: { id: string; key: string; status: string }[] = []
+  readonly told: { key: string; status: string }[] = []
+  readonly database = new DatabaseSync(':memory:')
+  readonly #late: (() => unknown)[] = []
+  readonly #store = memoryStore({ runtime: this.world.client() })
+  readonly #random: SeededRandom
+  readonly #recipe: Recipe
+  readonly #takesKeys: boolean
+
+  constructor(seed: number, recipe: Recipe, takesKeys: boolean) {
+    this.#random = new SeededRandom(seed, 'shop')
+    this.#recipe = recipe
+    this.#takesKeys = takesKeys
+    this.database.exec(TABLE)
+  }
+
+  /** Repeats until it has had two answers: the second is a late duplicate's. The faults end after a while. */
+  async client(key: string): Promise<void> {
+    for (let tries = 0, answers = 0; tries < 60 && answers < 2; tries++) {
+      await this.#pause(200_000)
+      const status = await this.#call(key, tries < 12 ? 0.25 : 0).catch(() => undefined)
+      if (status && ++answers) this.told.push({ key, status })
+    }
+  }
+
+  #call(key: string, faults: number): Promise<string> {
+    const runtime = this.world.client()
+    const store = faultyStore(this.#store, { runtime, attempts: 1 })
+    const send = async (request: () => unknown, share: number, putOff: (request: () => unknown) => unknown) => {
+      await this.#pause(1000)
+      if (this.#random.happens(faults)) store.wire.cut()
+      if (!this.#random.happens(share)) return request()
+      if (this.#random.happens(0.7)) putOff(request)
+      else if (this.#random.happens(0.5)) request()
+      throw new Error('no answer')
+    }
+    const sql = (text: string, ...values: SQLInputValue[]) => {
+      if (this.#random.happens(0.3)) this.#late.pop()?.()
+      return send(
+        () => sqlOf(this.database)(text, ...values),
+        faults,
+        (request) => this.#late.push(request),
+      )
+    }
+    const provider = {
+      charge: (id: string) =>
+        send(
+          () => this.#charge(id, key),
+          faults,
+          (request) => this.#pause(300_000).then(request),
+        ),
+      find: async (id: string) => this.charges.filter((charge) => charge.id === id).map(({ status }) => status),
+    }
+    // As on Lambda.
+    return this.#recipe({ store, sql, provider })('o1', key).finally(() => runtime.freeze())
+  }
+
+  #charge(id: string, key: string): string {
+    const earlier = this.#takesKeys && this.charges.find((charge) => charge.id === id)
+    if (earlier) return earlier.status
+    const status = this.#random.happens(0.5) ? 'paid' : 'declined'
+    this.charges.push({ id, key, status })
+    return status
+  }
+
+  #pause(mostMs: number): Promise<void> {
+    return sleep(this.#store.runtime.timer, Math.ceil(this.#random.fraction() * mostMs))
+  }
+}
+
+const KEYS = ['a', 'b', 'c']
+const SEEDS = 100
+
+async function firstFault(text: string, takesKeys = false): Promise<string | undefined> {
+  const recipe = await compiled(text)
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    const shop = new Shop(seed, recipe, takesKeys)
+    using database = shop.database
+    await shop.world.run(Promise.all(KEYS.map((key) => shop.client(key))), 86_400_000)
+    await shop.world.advance(300_000)
+    const [paid, twice] = shop.charges.filter(({ status }) => status === 'paid')
+    const truths = (key: string) => (key === paid?.key ? ['paid'] : ['declined', paid && 'already paid'])
+    if (twice) return `charged twice with seed ${seed}`
+    if (shop.told.some(({ key, status }) => !truths(key).includes(status))) return `a wrong answer with seed ${seed}`
+    if (shop.told.length < 2 * KEYS.length) return `no answer with seed ${seed}`
+    const row = database.prepare(`SELECT id FROM payments WHERE status <> 'declined'`).get()
+    if (row?.['id'] !== paid?.id) return `a wrong row with seed ${seed}`
+  }
+  return undefined
+}
+
+test('under faults, the guide’s recipe charges an order at most once, and tells each client the truth', async () => {
+  expect(await firstFault(RECIPE)).toBeUndefined()
+})
+
+test('it does without a hold only if the provider takes keys', async () => {
+  expect(await firstFault(WITHOUT_HOLD, true)).toBeUndefined()
+  expect(await firstFault(WITHOUT_HOLD, false)).toMatch(/twice|wrong/)
+})
+
+test('it fails without the wait for a late charge', async () => {
+  expect(await firstFault(RECIPE.replace('5 * 60_000', '0'))).toMatch(/twice|wrong/)
+})
+
+// Chance does not find this.
+test.each([
+  ['does not free the order', RECIPE, 'paid'],
+  ['would free the order without the fence', RECIPE.replace('AND fence =', 'AND 0 <'), 'declined'],
+])('the late note of a decline, while the next attempt charges, %s', async (_, text, status) => {
+  const [world, recipe] = [new World(), await compiled(text)]
+  using database = new DatabaseSync(':memory:')
+  database.exec(TABLE)
+  const store = memoryStore({ runtime: world.client() })
+  const [cutOff, sql] = [faultyStore(store), sqlOf(database)]
+  let late = (): unknown => expect.unreachable()
+  const first = recipe({
+    store: cutOff,
+    provider: { charge: () => Promise.resolve('declined').finally(() => cutOff.wire.cut()) },
+    sql: (...sent: Parameters<typeof sql>) => {
+      late = () => sql(...sent)
+      return sent.includes('declined') ? Promise.reject(new Error('no answer')) : late()
+    },
+  })
+  await expect(world.run(first('o1', 'a'))).rejects.toThrow('no answer')
+  await world.advance(400_000)
+  const next = recipe({ store, sql, provider: { find: () => ['declined'], charge: () => Promise.resolve('paid').finally(late) } })
+  await world.run(Promise.allSettled([next('o1', 'a')]))
+  expect(sql('SELECT status FROM payments')).toMatchObject([{ status }])
+})
+
+// Needs PostgreSQL.
+test.skipIf(serverMissing('postgres'))('on PostgreSQL, one of many keys pays an order, and none a cancelled one', async () => {
+  const schema = `orders_${randomUUID().slice(0, 8)}`
+  const pool = new pg.Pool({ connectionString: serverUrl('postgres'), options: `-c search_path=${schema}`, max: 4 })
+  onTestFinished(() => pool.end())
+  await pool.query(`CREATE SCHEMA ${schema}; ${TABLE}`)
+  const sql = async (text: string, ...values: unknown[]) => (await pool.query(text, values)).rows
+  const pay = (await compiled(RECIPE))({ store: memoryStore(), sql, provider: { charge: async () => 'paid' } })
+  const payAll = () => KEYS.map((key) => pay('o1', key))
+  await Promise.allSettled(payAll())
+  expect((await Promise.all(payAll())).sort()).toEqual(['already paid', 'already paid', 'paid'])
+  const cancel = (orderId: string) => sql(`INSERT INTO payments VALUES ($1, $1, 'cancelled', 0)`, orderId)
+  await expect(cancel('o1')).rejects.toThrow('one_for_an_order')
+  await cancel('o2')
+  expect(await pay('o2', 'a')).toBe('already cancelled')
+})
