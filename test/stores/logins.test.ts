@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
-import files, { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import files, { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -44,6 +44,9 @@ function certificate() {
   return { file: join(cwd, 'cert'), pem: { cert: readFileSync(join(cwd, 'cert')), key: readFileSync(join(cwd, 'key')) } }
 }
 
+/** An ErrorResponse of 23 bytes. */
+const LOGIN_REFUSED = 'E\0\0\0\x17SFATAL\0C28000\0Mno\0\0'
+
 describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
   test.each(CLIENTS)('I11 %s takes up a certificate that was renewed in its file', async (_, connected) => {
     const [old, renewed] = [certificate(), certificate()]
@@ -57,6 +60,30 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     const ask = await askerOf(connected, `${url}?sslmode=verify-full&sslrootcert=${old.file}`, 2000)
     await expect(ask('SELECT 1')).rejects.toThrow('certificate')
     copyFileSync(renewed.file, old.file)
+    await expect.poll(() => ask('SELECT 1 AS one')).toEqual({ one: 1 })
+  })
+
+  test.each(CLIENTS)('I11 %s reads its own certificate anew when the server has refused the login', async (_, connected) => {
+    const [server, old, renewed] = [certificate(), certificate(), certificate()]
+    const url = await serving((socket) => {
+      socket.write('S')
+      const near = new TLSSocket(socket, { isServer: true, requestCert: true, ...server.pem }).on('error', () => undefined)
+      near.once('data', (first) => {
+        if (`${near.getPeerX509Certificate()}` !== `${renewed.pem.cert}`) return void near.end(LOGIN_REFUSED)
+        const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
+        far.write(first)
+        near
+          .on('close', () => far.destroy())
+          .pipe(far)
+          .pipe(near)
+      })
+    })
+    const use = ({ pem }: typeof old) => writeFileSync(old.file, `${pem.cert}${pem.key}`)
+    use(old)
+    const own = `sslcert=${old.file}&sslkey=${old.file}`
+    const ask = await askerOf(connected, `${url}?sslmode=verify-full&sslrootcert=${server.file}&${own}`, 60_000)
+    await expect(ask('SELECT 1')).rejects.toMatchObject({ code: '28000' })
+    use(renewed)
     await expect.poll(() => ask('SELECT 1 AS one')).toEqual({ one: 1 })
   })
 
@@ -81,6 +108,15 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     await admin(`DROP OWNED BY ${username}; DROP ROLE ${username}; ${role}`)
     await expect(ask(`TABLE ${username}`)).rejects.toThrow('permission denied')
     await expect.poll(() => ask(`TABLE ${username}`)).toEqual({ one: 1 })
+  })
+
+  test.each(CLIENTS)('I11 %s does not close a connection for its age: the password may have changed', async (_, connected) => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldAdvanceTime: true })
+    onTestFinished(() => void vi.useRealTimers())
+    const ask = await askerOf(connected, serverUrl('postgres'), 60_000)
+    const session = await ask('SELECT pg_backend_pid()')
+    await vi.advanceTimersByTimeAsync(2 * 3_600_000)
+    expect(await ask('SELECT pg_backend_pid()')).toEqual(session)
   })
 
   test('I11 postgres keeps a connection that was denied a table, if new logins are refused', async () => {

@@ -22,3 +22,14 @@ test.each([
   expect(connections).toBeGreaterThan(1)
   expect(await client.sendCommand(['PING'])).toBe(serving)
 })
+
+test('a connection that has lost its login gives way to a new one', async () => {
+  const answers = [() => Promise.reject(new Error('NOAUTH Authentication required.')), async () => 'PONG']
+  const { client } = followingPrimary(
+    () => ({ client: { sendCommand: answers.shift() as never }, close: async () => undefined }),
+    1000,
+  )
+  await expect(client.sendCommand(['PING'])).rejects.toThrow('NOAUTH')
+  await setImmediate()
+  expect(await client.sendCommand(['PING'])).toBe('PONG')
+})

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs'
 import { Socket } from 'node:net'
 import type { Sql } from 'postgres'
 import { readable } from '../../check.ts'
+import { configInvalid } from '../../errors.ts'
 import { systemRuntime } from '../../runtime.ts'
 import { lookup } from '../lookup.ts'
 import type { PostgresClient } from '../postgres/store.ts'
@@ -62,7 +63,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
 export async function withPostgres(url: string, timeoutMs: number): Promise<Connected<PostgresClient> | undefined> {
   const found = await import('postgres').catch(ifMissing('postgres'))
   if (!found) return undefined
-  const { isFromReplica, isAstray, isDenied } = await import('../postgres/client.ts')
+  const { isFromReplica, isAstray, isDenied, isPostgres3 } = await import('../postgres/client.ts')
   const seconds = timeoutMs / 1000
   const connect = () =>
     found.default(url, {
@@ -71,6 +72,8 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
       max_pipeline: 1,
       unref_sockets: true,
       connect_timeout: seconds,
+      // By default it closes working connections within an hour, and a new login may be refused.
+      max_lifetime: null,
       // By default it waits up to 20 seconds before it connects again, and leases end meanwhile.
       backoff: () => 0.5,
       // Asks the server for its types before the first request: ours are all text.
@@ -82,6 +85,11 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
   const certificates = (): string =>
     ['sslrootcert', 'sslcert', 'sslkey'].map((name) => readable(() => readFileSync(files.get(name) ?? ''))).join()
   const pool = new ReplacedPool({ connect, certificates }, timeoutMs)
+  if (isPostgres3(pool.current))
+    throw configInvalid(
+      'url',
+      'would be opened with "postgres" 3, which can end the process. Update it to 4, or install "pg" beside it.',
+    )
   // Its own `query_timeout` cancels. A commit that waits for a synchronous replica then counts without it, and a failover forgets it.
   const unsafe = (text: string, values: never[]): Promise<readonly unknown[]> => {
     const asked = pool.current
@@ -92,8 +100,8 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
       (error) => {
         if (isAstray(error)) pool.replace(asked)
         else if (isDenied(error) && !text.includes(';')) pool.tryAnother(asked, (sql) => explain(sql, text, values.length))
-        // What the server has not said may be a certificate's fault, and only a new pool reads those again.
-        else if (error?.severity === undefined) pool.renew(asked)
+        // A refused login, and what the server has not said, may be a certificate's fault. Only a new pool reads those again.
+        else if (error?.severity === undefined || error.code === '28000') pool.renew(asked)
       },
     )
     return answered
@@ -178,7 +186,7 @@ class ReplacedPool {
       this.#tried = undefined
       if (!this.#isClosed) this.current = choose(next)
       const left = this.current === old ? next : old
-      // Later, and then at once: with any patience, version 3 would connect again for what it has queued, and keep those connections.
+      // Its requests have had their time.
       left.end({ timeout: 0 }).catch(ignore)
     }
     // In two halves: if the process stands still for one, answers are read in the other.

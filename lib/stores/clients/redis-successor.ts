@@ -4,8 +4,8 @@ import type { Connected } from './connected.ts'
 
 type Connection = Connected<NodeRedis>
 
-/** Every refusal begins with a word in capitals. Not those of a login, nor those after which the client connects anew by itself. */
-const SICK = /^(?!NOAUTH|WRONGPASS|READONLY|MASTERDOWN|MOVED)[A-Z]+ /
+/** Every refusal begins with a word in capitals. Not that of a password, nor those after which the client connects anew by itself. */
+const SICK = /^(?!WRONGPASS|READONLY|MASTERDOWN|MOVED)[A-Z]+ /
 
 /** Changes nothing. A replica refuses it, and so do most primaries that are sick. */
 const PROBE = `redis.call('HDEL', KEYS[1], '')`

@@ -86,6 +86,9 @@ export const hidesTransactions = (client: PostgresClient): boolean =>
     ['getTransactionStatus', 'isInTransaction', 'processID'].some((name) => name in client)
   )
 
+export const isPostgres3 = (client: object): boolean =>
+  'unsafe' in client && 'largeObject' in client && !(Symbol.asyncDispose in client)
+
 /**
  * For records: each statement is a transaction of its own.
  *
@@ -95,10 +98,10 @@ export function askOf(client: PostgresClient): Ask {
   const ask = askAny(client, 'client')
   // What begin() and transaction() hand over.
   if ('savepoint' in client || 'rollback' in client) throw inTransaction()
-  if ('unsafe' in client && 'largeObject' in client && !(Symbol.asyncDispose in client))
+  if (isPostgres3(client))
     throw configInvalid(
       'client',
-      'is of "postgres" 3, whose pool may run a statement in somebody else’s transaction. Update it to 4, or use openStore(url), which has a pool of its own.',
+      'is of "postgres" 3, whose pool may run a statement in somebody else’s transaction. Update it to 4, or give the store a pool of "pg".',
     )
   // Bun names its statements P0, P1 and so on, on every connection alike.
   if ('beginDistributed' in client && Object(client).options?.prepare !== false)
