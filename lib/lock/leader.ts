@@ -136,7 +136,8 @@ async function lead(lock: LeasedLock, handler: LeaderHandler, request: LockReque
 /** After a stop, a last write that times out is a failure, and so is one of several. */
 function isOnlyAbort(error: unknown, signal: AbortSignal, depth = 0): boolean {
   if (error === signal.reason) return true
-  if (Object(error).name === 'TimeoutError') return false
+  const { name, cause } = Object(error)
+  if (name === 'TimeoutError') return cause === signal.reason
   const parts = depth < MAX_DEPTH ? partsOf(error) : []
   return parts.length === 0 ? comesOfAbort(error) : parts.every((part) => isOnlyAbort(part, signal, depth + 1))
 }

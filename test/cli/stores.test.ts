@@ -623,17 +623,20 @@ test.skipIf(asNobody('true').status !== 0)('a user without a name and a home, as
 })
 
 function doctorOnDisk(size: string) {
-  const script = `mount -t tmpfs -o size=${size} none "$2" && "$0" "$1" run job -- true && "$0" "$1" doctor`
+  const script = `mount -t tmpfs -o size=${size} none "$2" && touch "$2/db" && ln -s "$2/db" "$2.db" && "$0" "$1" run job -- true && "$0" "$1" doctor`
   const disk = mkdtempSync(join(folder, 'disk'))
-  const env = { PATH: process.env['PATH'], ALONCE_URL: `sqlite:${disk}/alonce.db` }
+  const env = { PATH: process.env['PATH'], ALONCE_URL: `sqlite:${disk}.db` }
   return spawnSync('unshare', ['-rm', 'sh', '-c', script, process.execPath, PROGRAM, disk], { env, encoding: 'utf8' }).stdout
 }
 
 // Needs Linux, and the right to make a mount namespace.
-test.skipIf(spawnSync('unshare', ['-rm', 'true']).status !== 0)('doctor warns when the disk of SQLite is nearly full', () => {
-  expect(doctorOnDisk('1m')).toMatch(/sqlite.disk +1.0 MB free/)
-  expect(doctorOnDisk('1g')).toMatch(/^(ok .*\n)+$/)
-})
+test.skipIf(spawnSync('unshare', ['-rm', 'true']).status !== 0)(
+  'doctor warns when SQLite’s disk is nearly full, by a link',
+  () => {
+    expect(doctorOnDisk('1m')).toMatch(/sqlite.disk +1.0 MB free/)
+    expect(doctorOnDisk('1g')).toMatch(/^(ok .*\n)+$/)
+  },
+)
 
 test.each([
   ['doctor', 'postgres://u:hunter2@db/x'],

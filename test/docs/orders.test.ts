@@ -29,7 +29,7 @@ async function compiled(text: string): Promise<Recipe> {
 const sqlOf =
   (database: DatabaseSync) =>
   (text: string, ...values: SQLInputValue[]) =>
-    database.prepare(text).all(Object.fromEntries(values.map((value, index) => [`$${index + 1}`, value])))
+    database.prepare(text.replaceAll('$', '?')).all(...values)
 
 /** One order. Requests are lost, unanswered or late, and machines lose the store. */
 class Shop {
@@ -159,9 +159,36 @@ test.each([
   })
   await expect(world.run(first('o1', 'a'))).rejects.toThrow('no answer')
   await world.advance(400_000)
-  const next = recipe({ store, sql, provider: { find: () => ['declined'], charge: () => Promise.resolve('paid').finally(late) } })
+  const next = recipe({ store, sql, provider: { find: () => [], charge: () => Promise.resolve('paid').finally(late) } })
   await world.run(Promise.allSettled([next('o1', 'a')]))
   expect(sql('SELECT status FROM payments')).toMatchObject([{ status }])
+})
+
+function oneMachine(recipe: Recipe, provider: object) {
+  const [world, database] = [new World(), new DatabaseSync(':memory:')]
+  onTestFinished(() => database.close())
+  database.exec(TABLE)
+  const sql = sqlOf(database)
+  const pay = recipe({ store: memoryStore({ runtime: world.client() }), sql, provider })
+  const payLater = () => world.advance(400_000).then(() => world.run(pay('o1', 'a')))
+  return { sql, payLater }
+}
+
+test.each(['paid', 'declined'])('a charge that is pending is waited for, and then told as %s', async (status) => {
+  const charges: string[] = []
+  const charge = () => charges.push('pending') && Promise.reject(new Error('pending'))
+  const { payLater } = oneMachine(await compiled(RECIPE), { charge, find: () => charges })
+  await expect(payLater()).rejects.toThrow('pending')
+  await expect(payLater()).rejects.toMatchObject({ code: 'IN_PROGRESS' })
+  charges.fill(status)
+  expect([await payLater(), charges.length]).toEqual([status, 1])
+})
+
+test('an attempt whose row a newer one has taken tells no decline, and does not take it back', async () => {
+  const charge = (): string => sql('UPDATE payments SET fence = fence + 100') && 'declined'
+  const { sql, payLater } = oneMachine(await compiled(RECIPE), { charge, find: () => [] })
+  await expect(payLater()).rejects.toThrow('taken this payment over')
+  await expect(payLater()).rejects.toThrow('is being paid')
 })
 
 // Needs PostgreSQL.

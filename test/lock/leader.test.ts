@@ -48,6 +48,15 @@ test.each([
   expect(await Promise.allSettled([election])).toMatchObject([{ status }])
 })
 
+test('a stop by a time-out is no failure, whatever a client makes of it', async () => {
+  const stop = new AbortController()
+  const onLeading = () => {
+    stop.abort(TIME_OUT)
+    throw new Error('cut', { cause: Object.assign(new Error('got', { cause: TIME_OUT }), { name: 'TimeoutError' }) })
+  }
+  await expect(electLeader({ store: memoryStore(), key: 'leader', signal: stop.signal }, { onLeading })).resolves.toBeUndefined()
+})
+
 test('a follower asks the store nothing after a stop: it may be closed', async () => {
   const [world, stop] = [new World(), new AbortController()]
   const store = memoryStore({ runtime: world.client() })

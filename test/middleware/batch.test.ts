@@ -539,3 +539,16 @@ test.each([
   const Records = [...'aaba'].map((body, at) => message(body, { group: 'g' }, `m${at}`))
   expect([identifiers(await handler({ Records }, context)), shipped]).toEqual([[], ['m0', 'm2']])
 })
+
+test('I31 nor is the duplicate of an unprotected run sent back behind a failure', async () => {
+  const store = memoryStore()
+  vi.spyOn(store, 'execute').mockRejectedValue(new AlonceError('STORE_UNAVAILABLE', 'Away.', { maybeApplied: false }))
+  const handler = idempotentBatch(({ messageId }) => messageId === 'm1' && Promise.reject(new Error('failed')), {
+    ...once(store),
+    key: ({ body }) => body,
+    onStoreUnavailable: 'run-unprotected',
+    onEvent: () => undefined,
+  })
+  const Records = [...'ababc'].map((body, at) => message(body, { group: 'g' }, `m${at}`))
+  expect(identifiers(await handler({ Records }, context))).toEqual(['m1', 'm3', 'm4'])
+})

@@ -1,5 +1,4 @@
 import { statfs } from 'node:fs/promises'
-import { dirname } from 'node:path'
 import { isAlonceError } from '../../errors.ts'
 import type { Interval } from '../../records/time.ts'
 import { systemClock } from '../../runtime.ts'
@@ -120,7 +119,7 @@ async function findingsOf(database: Exclude<Database, { readonly kind: 'quorum' 
   if (database.kind === 'redis') return redisFindings(database)
   // The first request of all makes the table, and sets the journal mode.
   await database.rows.load(PROBE)
-  const { type, bavail, bsize, blocks } = await statfs(dirname(nameIn(database.path)))
+  const { type, bavail, bsize, blocks } = await statfs(nameIn(database.path))
   // Some file systems tell no size.
   const room = blocks > 0 ? lackOfRoom(bavail * bsize) : []
   return [journalFinding(database.path), ...damageIn(database.path), placeFinding(type), ...room]

@@ -45,7 +45,7 @@ export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Pr
   const verdicts: RecordOutcome[] = new Array(tasks.length)
   const lanes = lanesOf(tasks)
   /** By identity. */
-  const ran = new Map<string | undefined, 'done' | 'unstored'>()
+  const ran = new Set<string | undefined>()
   /** For how many records each one waits. -1: it has started. */
   const waitsFor = lanes.map(({ ahead }) => ahead.length)
   /** None before it is ready. */
@@ -57,12 +57,12 @@ export async function runInOrder(tasks: readonly Task[], limits: LoopLimits): Pr
     running++
     waitsFor[index] = -1
     const identity = ahead.length + behind.length > 0 ? task.identity?.() : undefined
-    const before = ran.get(identity)
-    const verdict: RecordOutcome = ahead.every((earlier) => verdicts[earlier]?.as === 'done')
-      ? await outcomeOf(task, limits, before !== undefined)
-      : { as: before === 'unstored' ? before : 'behind-failure' } // a duplicate that is sent back would run it again
-    if (identity !== undefined && (verdict.as === 'done' || verdict.as === 'unstored')) ran.set(identity, verdict.as)
-    verdicts[index] = verdict
+    const hasRun = ran.has(identity)
+    const isFree = ahead.every((earlier) => verdicts[earlier]?.as === 'done')
+    const verdict: RecordOutcome = isFree ? await outcomeOf(task, limits, hasRun) : { as: 'behind-failure' }
+    if (identity !== undefined && (verdict.as === 'done' || verdict.as === 'unstored')) ran.add(identity)
+    // A duplicate that is sent back might run it again.
+    verdicts[index] = hasRun && verdict.as !== 'done' ? { as: 'unstored' } : verdict
     for (const later of behind) (waitsFor[later] as number)--
     from = Math.min(from, ...behind)
     running--
