@@ -552,3 +552,9 @@ test('I31 nor is the duplicate of an unprotected run sent back behind a failure'
   const Records = [...'ababc'].map((body, at) => message(body, { group: 'g' }, `m${at}`))
   expect(identifiers(await handler({ Records }, context))).toEqual(['m1', 'm3', 'm4'])
 })
+
+test('the fingerprints null and undefined are two, in a batch as in the store', async () => {
+  const fingerprint = ({ messageId }: { messageId: string }) => (messageId === 'm0' ? null : undefined)
+  const handler = idempotentBatch(() => undefined, { ...once(), key: () => 'k', fingerprint })
+  expect(identifiers(await handler({ Records: [message('a', {}, 'm0'), message('a', {}, 'm1')] }, context))).toEqual(['m1'])
+})

@@ -104,7 +104,7 @@ function taskOf<R, C extends LambdaContext>({ source, settings, handler }: Batch
   const known = source.isRetry(record) ? { ...plan, refusalFirst: refusalByReading } : plan
   const run: Task['run'] = (mayStart, hasRun) =>
     runRecord(known, { ...call, args: [record], mayStart }, () => (hasRun ? undefined : handler(record, call.context)))
-  return { orderKeys, run, identity: () => key && readable(() => JSON.stringify([key, plan.fingerprint?.([])])) }
+  return { orderKeys, run, identity: () => key && readable(() => JSON.stringify({ key, payload: plan.fingerprint?.([]) })) }
 }
 
 const malformed = (): AlonceError => new AlonceError('KEY_INVALID', 'A record of the batch is not an object.')
