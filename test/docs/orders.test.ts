@@ -170,7 +170,7 @@ function oneMachine(recipe: Recipe, provider: object) {
   database.exec(TABLE)
   const sql = sqlOf(database)
   const pay = recipe({ store: memoryStore({ runtime: world.client() }), sql, provider })
-  const payLater = () => world.advance(400_000).then(() => world.run(pay('o1', 'a')))
+  const payLater = (ms = 400_000) => world.advance(ms).then(() => world.run(pay('o1', 'a')))
   return { sql, payLater }
 }
 
@@ -189,6 +189,17 @@ test('an attempt whose row a newer one has taken tells no decline, and does not 
   const { sql, payLater } = oneMachine(await compiled(RECIPE), { charge, find: () => [] })
   await expect(payLater()).rejects.toThrow('taken this payment over')
   await expect(payLater()).rejects.toThrow('is being paid')
+  // Its own payment is not told as another's.
+  sql(`UPDATE payments SET status = 'paid'`)
+  await expect(payLater()).rejects.toThrow('is being paid')
+})
+
+test('a payment that has met another one need not wait when that is declined', async () => {
+  const { sql, payLater } = oneMachine(await compiled(RECIPE), { charge: () => 'paid', find: () => [] })
+  sql(`INSERT INTO payments VALUES ('other', 'o1', 'pending', 1)`)
+  await expect(payLater()).rejects.toThrow('is being paid')
+  sql(`UPDATE payments SET status = 'declined'`)
+  expect(await payLater(1)).toBe('paid')
 })
 
 // Needs PostgreSQL.
