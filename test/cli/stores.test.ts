@@ -622,8 +622,8 @@ test.skipIf(asNobody('true').status !== 0)('a user without a name and a home, as
   expect(asNobody(process.execPath, PROGRAM, 'run', 'job', '--store', STORES.sqlite.url(), '--', 'true').status).toBe(0)
 })
 
-function doctorOnDisk(size: string) {
-  const script = `mount -t tmpfs -o size=${size} none "$2" && touch "$2/db" && ln -s "$2/db" "$2.db" && "$0" "$1" run job -- true && "$0" "$1" doctor`
+function doctorOnDisk(size: string, meanwhile = 'true') {
+  const script = `mount -t tmpfs -o size=${size} none "$2" && touch "$2/db" && ln -s "$2/db" "$2.db" && "$0" "$1" run job -- true && ${meanwhile} && "$0" "$1" doctor`
   const disk = mkdtempSync(join(folder, 'disk'))
   const env = { PATH: process.env['PATH'], ALONCE_URL: `sqlite:${disk}.db` }
   return spawnSync('unshare', ['-rm', 'sh', '-c', script, process.execPath, PROGRAM, disk], { env, encoding: 'utf8' }).stdout
@@ -631,9 +631,12 @@ function doctorOnDisk(size: string) {
 
 // Needs Linux, and the right to make a mount namespace.
 test.skipIf(spawnSync('unshare', ['-rm', 'true']).status !== 0)(
-  'doctor warns when SQLite’s disk is nearly full, by a link',
+  'doctor warns when SQLite’s disk is full or nearly so, by a link',
   () => {
     expect(doctorOnDisk('1m')).toMatch(/sqlite.disk +1.0 MB free/)
+    expect(doctorOnDisk('1m', 'rm -f "$2/db-shm" && ! head -c 2M /dev/zero > "$2/filler"')).toMatch(
+      /error.*sqlite.disk +0.0 MB free/s,
+    )
     expect(doctorOnDisk('1g')).toMatch(/^(ok .*\n)+$/)
   },
 )

@@ -17,6 +17,14 @@ import { redisFindings } from './redis.ts'
 export async function diagnose(database: Database): Promise<readonly Finding[]> {
   const { kind } = database
   if (kind === 'quorum') return quorumFindings(database.members)
+  // Apart from the rest: on a full disk, the file does not open.
+  return [...(await findingsOrFailure(database)), ...(kind === 'sqlite' ? await lackOfRoom(database.path) : [])]
+}
+
+type Single = Exclude<Database, { readonly kind: 'quorum' }>
+
+async function findingsOrFailure(database: Single): Promise<readonly Finding[]> {
+  const { kind } = database
   try {
     const findings = await findingsOf(database)
     // A file has this machine's clock; and what is wrong with the table has been said.
@@ -114,15 +122,13 @@ function spreadFinding(times: readonly Interval[]): Finding {
   }
 }
 
-async function findingsOf(database: Exclude<Database, { readonly kind: 'quorum' }>): Promise<readonly Finding[]> {
+async function findingsOf(database: Single): Promise<readonly Finding[]> {
   if (database.kind === 'postgres') return postgresFindings(database)
   if (database.kind === 'redis') return redisFindings(database)
   // The first request of all makes the table, and sets the journal mode.
   await database.rows.load(PROBE)
-  const { type, bavail, bsize, blocks } = await statfs(nameIn(database.path))
-  // Some file systems tell no size.
-  const room = blocks > 0 ? lackOfRoom(bavail * bsize) : []
-  return [journalFinding(database.path), ...damageIn(database.path), placeFinding(type), ...room]
+  const { type } = await statfs(nameIn(database.path))
+  return [journalFinding(database.path), ...damageIn(database.path), placeFinding(type)]
 }
 
 function pragma(path: string, name: string): string {
@@ -185,7 +191,11 @@ function placeFinding(type: number): Finding {
 
 const MIN_FREE_BYTES = 50e6
 
-function lackOfRoom(freeBytes: number): readonly Finding[] {
+async function lackOfRoom(path: string): Promise<readonly Finding[]> {
+  const disk = await statfs(nameIn(path)).catch(() => undefined)
+  // Some file systems tell no size.
+  if (!disk?.blocks) return []
+  const freeBytes = disk.bavail * disk.bsize
   if (freeBytes >= MIN_FREE_BYTES) return []
   const remedy = 'Make room: on a full disk no result can be stored. Do not delete the files that end with -wal and -shm.'
   return [{ check: 'sqlite.disk', severity: 'warning', found: `${megabytes(freeBytes)} free`, remedy }]
