@@ -1,4 +1,4 @@
-import { checkCall, checkOnce, refuseInstance } from '../check.ts'
+import { checkCall, checkOnce, labelText, refuseInstance } from '../check.ts'
 import { configInvalid, isAlonceError } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { isStillRead, type Signalling } from '../lease/ended.ts'
@@ -129,7 +129,7 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
     key = onceKey(plan.operation, parts)
     if (plan.scope) key = onceKey(plan.operation, { ...parts, scope: plan.scope(args) })
     const fingerprint = plan.fingerprint && fingerprintOf(plan.fingerprint(args), plan.fingerprintVersion)
-    const label = plan.label?.(args) ?? (typeof context?.awsRequestId === 'string' ? context.awsRequestId : undefined)
+    const label = plan.label?.(args) ?? (typeof context?.awsRequestId === 'string' ? labelText(context.awsRequestId) : undefined)
     const traceparent = plan.traceparent?.()
     const limit = TimeLimit.ofInvocation(context, startedAt)
     return {
