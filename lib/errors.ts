@@ -48,7 +48,7 @@ export interface ErrorDetails {
   /** The label of the holder. */
   readonly holder?: string | undefined
   readonly fence?: number | undefined
-  /** The option that is wrong (`CONFIG_INVALID`). */
+  /** The option that is wrong (`CONFIG_INVALID`), or whose function has failed (`OUTCOME_UNCERTAIN`). */
   readonly option?: string | undefined
   /** Whether the command that failed may have been applied all the same (`STORE_UNAVAILABLE`), or the function has run (`CONFIG_INVALID`). */
   readonly maybeApplied?: boolean | undefined

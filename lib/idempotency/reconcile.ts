@@ -11,10 +11,10 @@ import { unresolved } from './waiting.ts'
 
 /**
  * Has `decide` say what became of the attempt that this one has taken over. One owner at a time does that, under a fence and a
- * lease of its own. What it throws is the call's error, and the record stays held.
+ * lease of its own. If it throws, the record stays held.
  *
- * @throws AlonceError `IN_PROGRESS` for `hold`, `RECORD_UNREADABLE`; OperationEndedError; and whatever `decide` throws, as the cause of
- * `OUTCOME_UNCERTAIN` if it has a status of 2xx to 4xx
+ * @throws AlonceError `IN_PROGRESS` for `hold`, `RECORD_UNREADABLE`, `OUTCOME_UNCERTAIN` with what `decide` has thrown as its cause;
+ * LeaseEndedError
  */
 export async function reconcile(attempt: Attempt, decide: Reconcile): Promise<CallDecision> {
   const decision = await decisionOf(attempt, decide)
@@ -67,19 +67,21 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
     // Nobody knows yet, so nothing is given back.
     claim.report('reconcile-failed', details())
     attempt.stop()
-    if (!readable(() => looksFinal(error))) throw error
-    const retryAfterMs = isAlonceError(error) ? error.retryAfterMs : undefined
-    const message = 'The reconcile function has failed: see the cause. Call again under the same key.'
-    throw new AlonceError('OUTCOME_UNCERTAIN', message, { key: claim.call.key, cause: error, retryAfterMs })
+    throw asUndecided(error, claim.call.key)
   }
 }
 
-/** A look-up's 404, or the 200 of one that broke off, would become the answer to the payment, and no client repeats that. */
-function looksFinal(error: unknown): boolean {
-  // h3 answers with the status of the cause too, hapi with that of the output, and Feathers with the code.
-  const { cause, output } = Object(error)
-  const statuses = [error, cause, output].map(Object).flatMap(({ status, statusCode, code }) => [status, statusCode, code])
-  return statuses.some((status) => status >= 200 && status < 500)
+/** A look-up's own error would be taken for the payment's, and nobody repeats a payment that was "not found". */
+function asUndecided(cause: unknown, key: string): AlonceError {
+  const own = isAlonceError(cause) ? cause : undefined
+  // These say nothing of the payment.
+  if (own && /^(STORE|LEASE|CONFIG|RECORD)_/.test(own.code)) return own
+  // Lambda logs no cause.
+  const why = readable(() => String(Object(cause).message ?? cause))
+  const message = `Call again under the same key. The reconcile function has failed: ${why}`
+  const error = new AlonceError('OUTCOME_UNCERTAIN', message, { key, cause, option: 'onCrash', retryAfterMs: own?.retryAfterMs })
+  // Some versions of h3 would take the status of the cause.
+  return Object.assign(error, { status: error.statusCode })
 }
 
 async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt> {

@@ -1,38 +1,72 @@
 import { AlonceError, withIdempotency } from 'alonce'
+import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { expect, test } from 'vitest'
 import { World } from '../support/world.ts'
 
-async function toldAfter(failure: unknown): Promise<unknown> {
+/** The first look-up fails, and the second finds the charge. */
+function setUp(failure: unknown) {
   const world = new World()
-  const onCrash = { reconcile: () => Promise.reject(failure) }
-  const options = { store: memoryStore({ runtime: world.client() }), operation: 'pay', key: 1, onCrash, onEvent: () => undefined }
-  const pay = () => withIdempotency(options, () => Promise.reject(new Error('no answer'))).catch((error: unknown) => error)
-  await pay()
-  await world.advance(61_000)
-  return pay()
+  const common = { store: memoryStore({ runtime: world.client() }), onEvent: () => undefined }
+  let lookUps = 0
+  const onCrash = { reconcile: () => (lookUps++ === 0 ? Promise.reject(failure) : { result: 'paid' }) }
+  const options = { ...common, operation: 'pay', onCrash }
+  const later = (call: () => unknown) =>
+    world
+      .advance(61_000)
+      .then(call)
+      .catch((error: unknown) => error)
+  return { common, options, later, pay: () => withIdempotency({ ...options, key: 1 }, charge) }
+}
+
+const charge = () => Promise.reject(new Error('no answer'))
+
+async function toldAfter(failure: unknown): Promise<unknown> {
+  const { pay, later } = setUp(failure)
+  await later(pay)
+  return later(pay)
 }
 
 test.each([
   { status: 404 },
-  { statusCode: 400 },
-  { status: 200 },
-  { status: 302 },
-  { code: 404 },
-  { cause: { status: 404 } },
-  { output: { statusCode: 404 } },
+  { code: 'NOT_FOUND' }, // tRPC
+  { code: 5 }, // gRPC
+  { name: 'UnrecoverableError' }, // BullMQ
+  new AlonceError('RESULT_TOO_LARGE', 'It has run.'),
+  null,
 ])('a look-up that fails with %j is not told as the answer to a payment that may have been made', async (failure) => {
-  expect(await toldAfter(failure)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', statusCode: 503, cause: failure })
+  expect(await toldAfter(failure)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', status: 503, statusCode: 503, cause: failure })
 })
 
-test.each([{ status: 500 }, new TypeError('a mistake'), null])(
-  'another failure of a look-up comes out as it is: %j',
+test('an operation around the payment does not store the failure of a look-up for good', async () => {
+  const { common, pay, later } = setUp(new Error('connection reset'))
+  const checkOut = () => withIdempotency({ ...common, operation: 'check-out', key: 1, onError: 'store' }, pay)
+  await later(pay)
+  await later(checkOut)
+  expect(await later(checkOut)).toBe('paid')
+})
+
+test.each([{ status: 401 }, new TypeError('a mistake')])(
+  'behind HTTP, the failure %j does not hide in a 503',
   async (failure) => {
-    expect(await toldAfter(failure)).toBe(failure)
+    const { options, later } = setUp(failure)
+    const handler = fetchIdempotency(charge, options)
+    const pay = () => handler(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k1' } }))
+    await later(pay)
+    expect(await later(pay)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', cause: failure })
   },
 )
+
+test.each(['STORE_DENIED', 'LEASE_LOST'] as const)('%s comes out of a look-up as it is', async (code) => {
+  expect(await toldAfter(new AlonceError(code, 'not now'))).toMatchObject({ code })
+})
 
 test('a look-up that finds a lock held keeps the time after which to call again', async () => {
   const held = new AlonceError('LOCK_HELD', 'held', { retryAfterMs: 7000 })
   expect(await toldAfter(held)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', headers: { 'Retry-After': '7' } })
+})
+
+test('its message has that of the look-up: the logs of Lambda and of a batch show no cause', async () => {
+  expect(String(await toldAfter(new Error('The API key has expired.')))).toContain('The API key has expired.')
+  expect(await toldAfter(Object.create(null))).toHaveProperty('code', 'OUTCOME_UNCERTAIN')
 })

@@ -90,7 +90,7 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
       s.world.run(
         outcome(withIdempotency({ ...base(s.actor()), onCrash: { reconcile: () => ({ result: lookUp() }) } }, () => 'ran')),
       )
-    expect(await call(() => Promise.reject(new Error('no answer')))).toMatchObject({ error: { message: 'no answer' } })
+    expect(await call(() => Promise.reject(new Error('no answer')))).toMatchObject({ error: { cause: { message: 'no answer' } } })
     await s.world.advance(LEASE + GRACE)
     expect(await call(async () => 'found')).toEqual({ value: 'found' })
     expect(await call(async () => 'asked again')).toEqual({ value: 'found' })
@@ -161,7 +161,7 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
       reconciling(b, () => Promise.reject(away)),
       async () => 'run',
     )
-    expect(await s.world.run(outcome(call))).toEqual({ error: away })
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN', cause: away } })
     expect(b.named('reconcile-failed')).toHaveLength(1)
     expect(b.named('abandoned')).toEqual([])
     await s.world.advance(LEASE + GRACE)

@@ -72,7 +72,7 @@ test('reconcile ends no hold with a list of look-ups of which one fails', async 
   const options = { ...once('pay'), key: 1, store: memoryStore({ runtime: world.client() }), onCrash }
   const answers: unknown[] = []
   for (let call = 0; call < 3; call++) {
-    answers.push(await withIdempotency(options, declined).catch(String))
+    answers.push(await withIdempotency(options, declined).catch(({ cause }) => String(cause)))
     await world.advance(120_000)
   }
   expect(answers.slice(1)).toEqual(['Error: away', ['found']])
