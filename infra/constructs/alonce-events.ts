@@ -32,9 +32,9 @@ export class AlonceEvents {
   readonly source: EventSource
 
   constructor({ namespace, service }: EventSource) {
-    if (!NAMESPACE.test(namespace))
+    if (!NAMESPACE.test(namespace ?? ''))
       throw configInvalid('namespace', 'must be a CloudWatch namespace of letters, digits and ". - _ / # :".')
-    if (!SERVICE.test(service))
+    if (!SERVICE.test(service ?? ''))
       throw configInvalid('service', 'must be the name of a service, of letters, digits, spaces and ". - _ / :".')
     this.source = { namespace, service }
   }

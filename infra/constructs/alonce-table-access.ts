@@ -1,4 +1,4 @@
-import { type IMetric, MathExpression, Metric, type MetricOptions, Stats } from 'aws-cdk-lib/aws-cloudwatch'
+import { type IMetric, MathExpression, type Metric, type MetricOptions, Stats } from 'aws-cdk-lib/aws-cloudwatch'
 import { type ITableV2, Operation } from 'aws-cdk-lib/aws-dynamodb'
 import type { Grant, IGrantable } from 'aws-cdk-lib/aws-iam'
 import type { IKey } from 'aws-cdk-lib/aws-kms'
@@ -124,14 +124,14 @@ const OPERATIONS = [
  * DynamoDB sends no data while there are no errors. Besides, two of CDK's sums do not fit into one graph.
  */
 function sumOverOperations(
-  { tableName }: ITableV2,
+  table: ITableV2,
   metricName: 'ThrottledRequests' | 'SystemErrors',
   { period, label, color }: MetricOptions,
 ): MathExpression {
   const prefix = metricName.charAt(0).toLowerCase() + metricName.slice(1)
   const metrics = OPERATIONS.map((operation): [string, Metric] => {
-    const dimensionsMap = { TableName: tableName, Operation: operation }
-    const metric = new Metric({ namespace: 'AWS/DynamoDB', metricName, dimensionsMap, statistic: Stats.SUM })
+    const dimensionsMap = { TableName: table.tableName, Operation: operation }
+    const metric = table.metric(metricName, { dimensionsMap, statistic: Stats.SUM })
     return [`${prefix}${operation}`, metric]
   })
   return new MathExpression({

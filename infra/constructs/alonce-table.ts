@@ -53,6 +53,7 @@ export class AlonceTable extends AlonceTableAccess {
 
   /** A table that exists already, in this stack's account and region. */
   static fromTableName(scope: Construct, id: string, tableName: string): AlonceTableAccess {
+    if (tableName.startsWith('arn:')) throw configInvalid('tableName', 'is an ARN: use fromTableArn.')
     return AlonceTable.fromTableArn(scope, id, arnOf(scope, tableName))
   }
 

@@ -4,7 +4,7 @@ import { SnsAction } from 'aws-cdk-lib/aws-cloudwatch-actions'
 import { Role, ServicePrincipal } from 'aws-cdk-lib/aws-iam'
 import { Alias, Key } from 'aws-cdk-lib/aws-kms'
 import { Topic } from 'aws-cdk-lib/aws-sns'
-import { RemovalPolicy, type Stack } from 'aws-cdk-lib/core'
+import { RemovalPolicy, Stack } from 'aws-cdk-lib/core'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceDashboard, AlonceEvents, AlonceTable, type AlonceTableProps } from '../../infra/constructs/index.ts'
 import { actionsOf, policiesOf, resolve } from './cloud.ts'
@@ -154,6 +154,9 @@ describe('AlonceTable', () => {
     ['an empty list of leading keys', () => grantUse([]), /"leadingKeys" is empty/],
     ['a pattern for all namespaces', () => grantUse(['*']), /does not begin with a namespace/],
     ['a pattern inside a namespace', () => grantUse(['payments*']), /write "payments\/\*"/],
+    ['an unset namespace', () => new AlonceEvents({ namespace: undefined as never, service: 'pay' }), /"namespace"/],
+    ['an unset service', () => new AlonceEvents({ namespace: 'Shop', service: undefined as never }), /"service"/],
+    ['an ARN for a name', () => AlonceTable.fromTableName(new Stack(), 'T', 'arn:aws:dynamodb:x'), /fromTableArn/],
     ['a wrong ARN', () => AlonceTable.fromTableArn(stackIn().stack, 'T', 'alonce'), /"tableArn" must be a table's/],
     ['a wrong variable name', () => tableWith().table.protect({} as never, { variable: '1' }), /"variable" must be/],
     ['a service with quotes', () => new AlonceEvents({ namespace: 'a', service: "x' OR '" }), /"service" must be/],
@@ -261,4 +264,12 @@ describe('metrics', () => {
       expect(new Set(ids).size).toBe(ids.length)
     }
   })
+})
+
+test('alarms on a table in another region are refused: they could never fire', () => {
+  const stack = new Stack(undefined, 'Here', { env: { account: '123456789012', region: 'eu-central-1' } })
+  const tableIn = (region: string) =>
+    AlonceTable.fromTableArn(stack, region, `arn:aws:dynamodb:${region}:123456789012:table/alonce`)
+  expect(() => tableIn('eu-central-1').alarms()).not.toThrow()
+  expect(() => tableIn('us-east-1').alarms()).toThrow(/region/)
 })
