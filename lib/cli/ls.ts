@@ -1,6 +1,6 @@
 import type { Backend, ListEntry } from './backend.ts'
 import { type Cell, CLEAR_LINE, columns, iso } from './format.ts'
-import { STATUS } from './host.ts'
+import { STATUS, UsageError } from './host.ts'
 import { prefixOf } from './key-arguments.ts'
 import {
   ageText,
@@ -41,6 +41,7 @@ interface Listing {
 
 /** @param name what the names begin with */
 export async function ls(session: Session, name: string | undefined, options: LsOptions): Promise<number> {
+  if (name?.endsWith('*')) throw new UsageError('The name is what keys begin with, and no pattern. Leave the * out.')
   const backend = await session.open()
   const states = options.all ? STATES : (options.state ?? DEFAULT_STATES)
   const query = {

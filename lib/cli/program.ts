@@ -30,6 +30,7 @@ export async function alonce(args: readonly string[], host: CliHost): Promise<nu
     status = await command(session, parsed)
   })
   try {
+    refuseDroppedOptions(program, own)
     refuseBareCommand(program, own, own.length < args.length)
     await program.parseAsync(args, { from: 'user' })
     return status
@@ -38,13 +39,25 @@ export async function alonce(args: readonly string[], host: CliHost): Promise<nu
   }
 }
 
+const optionsOf = ({ options, commands }: Command): readonly Option[] => [...options, ...commands.flatMap(optionsOf)]
+
+/** After an empty variable, commander takes `--fence=7` for the reason. Of three stores or members, it takes the last. */
+function refuseDroppedOptions(program: Command, args: readonly string[]): void {
+  for (const { long, variadic } of optionsOf(program).filter(({ required }) => required)) {
+    const apart = args.flatMap((word, at) => (word === long ? [args[at + 1] ?? '--'] : []))
+    const joined = args.filter((word) => word.startsWith(`${long}=`)).map((word) => word.slice(`${long}=`.length))
+    if (apart.some((value) => value.startsWith('--')))
+      throw new UsageError(`${long} has no value. If its value begins with --, write ${long}=VALUE.`)
+    if (!variadic && new Set([...apart, ...joined]).size > 1) throw new UsageError(`${long} is given twice. Give it one value.`)
+  }
+}
+
 /** Before commander sees them: it would take the command's options for ours, and end with 0 for `psql -h`. */
 function refuseBareCommand(program: Command, args: readonly string[], hasDashes: boolean): void {
   const options = [...program.options, ...(program.commands.find((command) => command.name() === 'run')?.options ?? [])]
   const isValue = (at: number): boolean => options.some(({ long, required }) => required && long === args[at - 1])
   const [name, lock, command] = args.filter((word, at) => !word.startsWith('-') && !isValue(at))
-  const lacksValue = [...args, '--'].some((word, at) => isValue(at) && word.startsWith('--'))
-  if (name === 'run' && (command !== undefined || (hasDashes && (!lock || lacksValue))))
+  if (name === 'run' && (command !== undefined || (hasDashes && !lock)))
     throw new UsageError('Put -- between the lock and the command: alonce run <lock> -- <command...>')
 }
 

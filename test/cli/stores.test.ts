@@ -200,6 +200,31 @@ test('alonce run takes no command for a lock that was left out, and no empty var
     })
 })
 
+test.each([
+  ['retry pay p1 --reason --fence=7 --yes', '--reason has no value'],
+  ['break job --reason x --by --fence=7 --yes', '--by has no value'],
+  ['run job --store memory: --store=sqlite:/none/b -- true', '--store is given twice'],
+  ['serve --members a --members b --listen none:x', '--members is given twice'],
+])('no option is dropped without a word: %s', async (line, why) => {
+  const ended = await type({ ALONCE_URL: STORES.sqlite.url() }, ...line.split(' '))
+  expect(ended).toMatchObject({ status: 2, err: expect.stringContaining(why) })
+})
+
+test.each([
+  'run job --label=--x -- true --label --label',
+  'run job --wait 1s --wait=1s -- true',
+  'ls --state held --state stuck',
+])('where none is dropped, the line runs: %s', async (line) => {
+  const env = { ALONCE_URL: STORES.sqlite.url(), PATH: process.env['PATH'] }
+  await type(env, 'run', 'first', '--', 'true')
+  expect(await type(env, ...line.split(' '))).toMatchObject({ status: 0 })
+})
+
+test('ls refuses a pattern: an alarm with it would never fire', async () => {
+  const ended = await type({ ALONCE_URL: STORES.sqlite.url() }, 'ls', 'once/charge/*', '--state', 'stuck')
+  expect(ended).toMatchObject({ status: 2, err: expect.stringContaining('no pattern') })
+})
+
 test('L28 alonce run does not skip for a lock that the job around it holds', async () => {
   const ALONCE_URL = STORES.sqlite.url()
   const store = await openStore(ALONCE_URL)
