@@ -6,23 +6,30 @@ import { memoryStore } from 'alonce/memory'
 import { faultyStore } from 'alonce/testing'
 import { transform } from 'esbuild'
 import pg from 'pg'
-import { expect, onTestFinished, test } from 'vitest'
+import { assert, expect, onTestFinished, test } from 'vitest'
+import { onceKey } from '../../lib/idempotency/key.ts'
+import { DAY_MS } from '../../lib/records/time.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
 import { World } from '../support/world.ts'
 
 const guide = readFileSync(new URL('../../docs/guides/orders.md', import.meta.url), 'utf8')
-const [, TABLE = '', , RECIPE = ''] = guide.split(/```\w*/)
+const [, TABLE = '', , RECIPE = '', , MARK = '', , JOB = ''] = guide.split(/```\w*/)
 const WITHOUT_HOLD = RECIPE.replace(/^ {2}on(Crash|Error):.*$/gm, '')
 
-type Recipe = (given: object) => (orderId: string, key: string) => Promise<string>
+type Recipe = (given: object) => (orderId: string, key?: string) => Promise<string>
 
-async function compiled(text: string): Promise<Recipe> {
+async function compiled(text: string, name = 'pay'): Promise<Recipe> {
   const { code } = await transform(text.replace(/^import .*/m, '').replace('  store,', 'store, waitMs: 0, onEvent() {},'), {
     loader: 'ts',
   })
-  const make = new Function('currentOperation', 'makeIdempotent', '{ store, sql, provider }', `${code}; return pay`)
+  const make = new Function(
+    'currentOperation',
+    'makeIdempotent',
+    '{ store, sql, provider, sendToWarehouse }',
+    `${code}; return ${name}`,
+  )
   return (given) => make(currentOperation, makeIdempotent, given)
 }
 
@@ -169,9 +176,10 @@ function oneMachine(recipe: Recipe, provider: object) {
   onTestFinished(() => database.close())
   database.exec(TABLE)
   const sql = sqlOf(database)
-  const pay = recipe({ store: memoryStore({ runtime: world.client() }), sql, provider })
+  const store = memoryStore({ runtime: world.client() })
+  const pay = recipe({ store, sql, provider })
   const payLater = (ms = 400_000) => world.advance(ms).then(() => world.run(pay('o1', 'a')))
-  return { sql, payLater }
+  return { sql, store, payLater }
 }
 
 test.each(['paid', 'declined'])('a charge that is pending is waited for, and then told as %s', async (status) => {
@@ -202,12 +210,53 @@ test('a payment that has met another one need not wait when that is declined', a
   expect(await payLater(1)).toBe('paid')
 })
 
+test.each(['paid', 'declined'])('a row that is decided by hand as %s answers its client, however late', async (status) => {
+  const charge = () => Promise.reject(new Error('no answer'))
+  const { sql, store, payLater } = oneMachine(await compiled(RECIPE), { charge, find: () => ['pending'] })
+  await expect(payLater()).rejects.toThrow('no answer')
+  await expect(payLater()).rejects.toMatchObject({ code: 'IN_PROGRESS', holder: 'o1' })
+  sql('UPDATE payments SET status = $1', status)
+  const key = onceKey('pay-order', { scope: 'o1', key: 'a' })
+  const stuck = await store.read(key)
+  assert(stuck)
+  await store.execute({ type: 'once.unhold', key, fence: stuck.fence, owner: 'ann', by: 'ann', reason: 'decided' })
+  expect([await payLater(), await payLater(100 * DAY_MS)]).toEqual([status, status])
+})
+
+test.each([
+  ['nothing', { sent: 1, due: 0 }],
+  ['the mark', { sent: 1, due: 0 }],
+  ['the answer', { sent: 1, due: 1 }],
+  ['the mark and the store', { sent: 1, due: 1 }],
+])('two jobs that run every 100 days ship once when they lose %s', async (lost, expected) => {
+  const [world, job] = [new World(), await compiled(JOB, 'ship')]
+  using database = new DatabaseSync(':memory:')
+  database.exec(`${TABLE} INSERT INTO payments VALUES ('p1', 'o1', 'paid', 1); ${MARK}`)
+  const [records, sql] = [memoryStore({ runtime: world.client() }), sqlOf(database)]
+  const due = () => sql(`SELECT id FROM payments ${/`(WHERE .*?)`/.exec(guide)?.[1]}`)
+  let sent = 0
+  for (const fault of [lost, '', '']) {
+    const runtime = world.client()
+    const store = faultyStore(records, { runtime })
+    const sendToWarehouse = async () => {
+      sent++
+      if (fault.includes('store')) store.wire.cut()
+      if (fault.includes('answer')) throw new Error('no answer')
+    }
+    const ship = job({ store, sendToWarehouse, sql: fault.includes('mark') ? () => Promise.reject(new Error('away')) : sql })
+    await world.run(Promise.allSettled([...due(), ...due()].map(({ id }) => ship(String(id)))))
+    runtime.freeze()
+    await world.advance(100 * DAY_MS)
+  }
+  expect({ sent, due: due().length }).toEqual(expected)
+})
+
 // Needs PostgreSQL.
 test.skipIf(serverMissing('postgres'))('on PostgreSQL, one of many keys pays an order, and none a cancelled one', async () => {
   const schema = `orders_${randomUUID().slice(0, 8)}`
   const pool = new pg.Pool({ connectionString: serverUrl('postgres'), options: `-c search_path=${schema}`, max: 4 })
   onTestFinished(() => pool.end())
-  await pool.query(`CREATE SCHEMA ${schema}; ${TABLE}`)
+  await pool.query(`CREATE SCHEMA ${schema}; ${TABLE} ${MARK}`)
   const sql = async (text: string, ...values: unknown[]) => (await pool.query(text, values)).rows
   const pay = (await compiled(RECIPE))({ store: memoryStore(), sql, provider: { charge: async () => 'paid' } })
   const payAll = () => KEYS.map((key) => pay('o1', key))
