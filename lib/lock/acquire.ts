@@ -2,7 +2,7 @@ import { computed } from '../check.ts'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { heldByCaller, isOwnGrant, ownLock } from './current-lock.ts'
-import type { Lock } from './lock.ts'
+import type { AcquiredLock } from './lock.ts'
 import { type AcquireOptions, type ApiFunction, lockSettings, type TryAcquireOptions } from './options.ts'
 import { type LockRequest, lockRequests } from './request.ts'
 import { acquireAll } from './several-keys.ts'
@@ -19,8 +19,8 @@ import type { HeldByOther } from './waiting.ts'
  * await using lock = await acquireLock({ store, key: ['account', 7] })
  * await settle({ fence: lock.fence, signal: lock.signal })
  */
-export function acquireLock(options: AcquireOptions): Promise<Lock>
-export async function acquireLock(options: AcquireOptions, fn?: unknown): Promise<Lock> {
+export function acquireLock(options: AcquireOptions): Promise<AcquiredLock>
+export async function acquireLock(options: AcquireOptions, fn?: unknown): Promise<AcquiredLock> {
   const requests = requestsOf(options, 'acquireLock', fn)
   const own = ownLock(requests, options.context)
   if (own) throw heldByCaller(own)
@@ -40,8 +40,8 @@ export async function acquireLock(options: AcquireOptions, fn?: unknown): Promis
  *
  * @throws as {@link acquireLock}, but for `LOCK_HELD` and `HELD_BY_CALLER`
  */
-export function tryAcquireLock(options: TryAcquireOptions): Promise<Lock | undefined>
-export async function tryAcquireLock(options: TryAcquireOptions, fn?: unknown): Promise<Lock | undefined> {
+export function tryAcquireLock(options: TryAcquireOptions): Promise<AcquiredLock | undefined>
+export async function tryAcquireLock(options: TryAcquireOptions, fn?: unknown): Promise<AcquiredLock | undefined> {
   const [first, ...others] = requestsOf(options, 'tryAcquireLock', fn)
   const outcome = await acquireAll([atOnce(first), ...others.map(atOnce)])
   return outcome.lock

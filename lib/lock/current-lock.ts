@@ -74,6 +74,6 @@ export function isOwnGrant({ owner }: Holder): boolean {
 }
 
 export function heldByCaller({ name }: LockRequest): AlonceError {
-  const message = `The lock "${name}" is held by the code that asks for it, which would wait for itself. Take it once, around both; the handle is currentLock().`
+  const message = `The lock "${name}" is held by the code that asks for it, which would wait for itself. Take it once, around both; the handle is currentLock(), which you must not release.`
   return new AlonceError('HELD_BY_CALLER', message, { key: name })
 }

@@ -1,5 +1,5 @@
 import { callable, MAX_LABEL_CHARS, shortText } from '../check.ts'
-import { isAlonceError } from '../errors.ts'
+import { configInvalid, isAlonceError } from '../errors.ts'
 import { callHook, type OnEvent } from '../events.ts'
 import { anyOf, comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
 import { type KeyPart, lockKey } from '../records/key.ts'
@@ -64,6 +64,8 @@ const LONGEST_TIMER_MS = 2_147_483_647
 export async function electLeader(options: ElectionOptions, handler: LeaderHandler): Promise<void> {
   callable('onLeading', handler?.onLeading ?? null, 'a function, in the second argument: electLeader(options, { onLeading })')
   callable('onLost', handler.onLost ?? undefined)
+  // The name in Kubernetes. A handler may be any object, so other members are not looked at.
+  if (!handler.onLost && 'onStoppedLeading' in handler) throw configInvalid('onStoppedLeading', 'is called onLost here.')
   const { signal } = options
   const [request] = lockRequests({ ...lockSettings(options, 'electLeader'), waitMs: 0 }, options.key, undefined)
   // Not cut: others may take it for the leader's address.

@@ -12,7 +12,7 @@ import { track, untrack } from './release-all.ts'
 import { codeOf, type LockRequest, report } from './request.ts'
 
 /** A lock that we hold, for as long as its lease is trusted. */
-export interface Lock extends AsyncDisposable, Disposable {
+export interface Lock {
   /** The readable name, made of the key. */
   readonly name: string
   /** Larger than that of every earlier grant. Pass it to the resource, and let the resource refuse a smaller one. */
@@ -66,6 +66,10 @@ export interface Lock extends AsyncDisposable, Disposable {
    * await client.send(new PutCommand(lock.fenced({ TableName, Item: Key })))
    */
   fenced<W extends FencedWrite>(write: W, options?: FencedOptions): Fenced<W>
+}
+
+/** A lock that is yours to release. Only this one is for `using`: at the end of its block, a helper would release its caller's lock. */
+export interface AcquiredLock extends Lock, AsyncDisposable, Disposable {
   /** As `release()`. */
   [Symbol.asyncDispose](): Promise<void>
   /** The same for `using`, which can't wait: the release goes on in the background. */
@@ -73,7 +77,7 @@ export interface Lock extends AsyncDisposable, Disposable {
 }
 
 /** For the code that took the lock, and decides how it ends. */
-export interface HeldLock extends Lock {
+export interface HeldLock extends AcquiredLock {
   readonly hasEndedEarly: boolean
   /** For an invocation that ends while its code is still at work: timers stop, the signal aborts, the lease ends by itself. */
   stop(): void

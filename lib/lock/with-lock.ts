@@ -55,10 +55,10 @@ export type Entered =
 const BATCH_SOURCE = /^aws:(sqs|kinesis|dynamodb|docdb|kafka|[ar]?mq)$|^SelfManagedKafka$/
 
 /** The batch of a queue or a stream is never skipped: Lambda would take that for success, and its messages would be lost. */
-export function settingsFor<A extends readonly unknown[]>(event: unknown, settings: LockSettings<A>): LockSettings<A> {
+export function settingsFor<A extends readonly unknown[]>(args: readonly unknown[], settings: LockSettings<A>): LockSettings<A> {
   if (settings.onHeld === 'reject') return settings
   // A pipe of EventBridge gives the bare list.
-  const parts = [event, readable(() => (Object(event).Records ?? event)[0])]
+  const parts = args.flatMap((event) => [event, readable(() => (Object(event).Records ?? event)[0])])
   return parts.some((part) => readable(() => BATCH_SOURCE.test(Object(part).eventSource)))
     ? { ...settings, onHeld: 'reject' }
     : settings

@@ -97,7 +97,7 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
     refuseLateReply(fn, args)
     refuseCallback(fn, args)
     const part: KeyPart = computed(key, args, this)
-    const entered = await enter(settingsFor(args[0], settings), part, findContext(args))
+    const entered = await enter(settingsFor(args, settings), part, findContext(args))
     return runUnder(entered, () => refuseLateCallback(Reflect.apply(fn, this, args), args))
   }
   const wrapped = standingFor(fn, locked)

@@ -146,3 +146,10 @@ test('changing the options afterwards changes nothing', async () => {
   options.key = () => ['b']
   expect(await locked('x')).toMatchObject({ holder: { label: 'one' } })
 })
+
+test('a leader that would stop by the name that Kubernetes has for onLost is refused', async () => {
+  const handler = { onLeading: () => undefined, onStoppedLeading: () => undefined }
+  const options = { store: memoryStore(), key: 'k', signal: AbortSignal.abort() }
+  await expect(electLeader(options, handler)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onStoppedLeading' })
+  await expect(electLeader(options, { ...handler, onLost: handler.onStoppedLeading })).resolves.toBeUndefined()
+})

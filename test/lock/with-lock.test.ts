@@ -100,6 +100,17 @@ describe('withLock', () => {
     expect(await world.run(Promise.all([job(event), job(event)]))).toEqual(['ran', 'ran'])
   })
 
+  test('onHeld: nor is a batch skipped that comes behind a bound argument', async () => {
+    const { world, store, onEvent } = setUp()
+    const work = (_clients: object, _event: object) => sleep(store.runtime.timer, 1000).then(() => 'ran')
+    const job = makeLocked(work, { store, key: 'k', onHeld: 'skip', onEvent }).bind(
+      null,
+      {},
+      { Records: [{ eventSource: 'aws:sqs' }] },
+    )
+    expect(await world.run(Promise.all([job(), job()]))).toEqual(['ran', 'ran'])
+  })
+
   test('remainingMs() ends with timeoutMs, and is whole, as AbortSignal.timeout needs it', async () => {
     const { world, store } = setUp()
     const leftMs = withLock({ store, key: 'k', timeoutMs: 1000 }, (lock) => world.advance(0.5).then(lock.remainingMs))

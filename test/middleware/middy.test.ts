@@ -1,3 +1,5 @@
+import { Metrics } from '@aws-lambda-powertools/metrics'
+import { logMetrics } from '@aws-lambda-powertools/metrics/middleware'
 import middy from '@middy/core'
 import { currentLock, currentOperation } from 'alonce'
 import { memoryStore } from 'alonce/memory'
@@ -76,6 +78,17 @@ describe('middy’s conventions', () => {
       ['logger', true],
       ['idempotency', true],
     ])
+  })
+
+  test.each(majors)('a replay under middy $major does not fail because it has published no metric', async (host) => {
+    const metrics = new Metrics({ namespace: 'Shop' })
+    const handler = host
+      .middy()
+      .use(logMetrics(metrics, { throwOnEmptyMetrics: true }))
+      .use(idempotent({ ...once, operation: `counted under middy ${host.major}` }))
+      .handler(async () => metrics.addMetric('Paid', 'Count', 1) && 'paid') as Callable
+    const pay = () => handler({ id: 'p1' }, { functionName: 'pay' })
+    expect([await pay(), await pay()]).toEqual(['paid', 'paid'])
   })
 })
 

@@ -129,3 +129,8 @@ export const a5 = tryAcquireLock({ store, key: 'k', waitMs: 100 })
 export const a6 = acquireLock({ store, key: 'k', onHeld: 'skip' })
 // @ts-expect-error any number is no fence
 export const a7: Fence = 7
+
+export async function helper(): Promise<void> {
+  // @ts-expect-error it would release the lock of its caller
+  await using _borrowed = currentLock()
+}

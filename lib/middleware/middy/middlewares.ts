@@ -139,7 +139,7 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
     if (isAnswered(request)) return
     checkCall(request.event, request.context)
     const part = computed(key, [request.event])
-    const entered = await enter(settingsFor(request.event, settings), part, request.context)
+    const entered = await enter(settingsFor([request.event], settings), part, request.context)
     switch (entered.as) {
       case 'skipped':
         return answerEarly(request, undefined)

@@ -1,4 +1,5 @@
 import { readable } from '../../check.ts'
+import { callHook } from '../../events.ts'
 import type { Attempt } from '../../idempotency/attempt.ts'
 import type { Operation } from '../../idempotency/operation.ts'
 import { resultOf } from '../../lease/ended.ts'
@@ -139,7 +140,11 @@ const POWERTOOLS = /* @__PURE__ */ ['tracer', 'metrics', 'logger', 'idempotency'
 async function cleanUpPowertools(request: MiddyRequest): Promise<void> {
   for (const name of POWERTOOLS) {
     const cleanUp = Object.hasOwn(request.internal, name) ? request.internal[name] : undefined
-    if (typeof cleanUp === 'function') await cleanUp(request)
+    if (typeof cleanUp !== 'function') continue
+    // With `throwOnEmptyMetrics`, each replay of a payment would be told as a failure.
+    const cleaned = resultOf(() => cleanUp(request))
+    callHook(name, () => cleaned)
+    await Promise.allSettled([cleaned])
   }
 }
 
