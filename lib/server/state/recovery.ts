@@ -65,8 +65,7 @@ export function guardedTransition(
   const { record, reply } = plain
   const isNewGrant = before !== undefined && record.fence > before.fence
   const leased = leasedFence(command, reply, record)
-  // A lock's holder hears of its loss at once: by this cluster's time, its lease may outlast the wait. An attempt may still complete.
-  if (earliest < grantsFromMs && (isNewGrant || (leased !== undefined && command.type !== 'lock.renew')))
+  if (earliest < grantsFromMs && (isNewGrant || leased !== undefined))
     return { refused: 'recovering', retryAfterMs: grantsFromMs - earliest }
   if (isNewGrant) return before.fence < floor ? transition(raised(before, floor), command, moment) : plain
   // An ended lease may be renewed while nobody has taken over (V7). Of a restored one nobody knows that.

@@ -21,11 +21,18 @@ test('for a minute nothing is granted, handed over or renewed; results are taken
   driver.pass(59_999)
   const renew: Command = { type: 'lock.renew', key: LOCK, owner: 'a', fence, leaseMs: 1 }
   const extend: Command = { type: 'once.extend', key: ONCE, owner: 'a', leaseMs: 1 }
-  for (const command of [acquire('a'), acquire('b'), acquire('c', { key: 'new' }), begin('a'), begin('b'), release, extend]) {
+  for (const command of [
+    acquire('a'),
+    acquire('b'),
+    acquire('c', { key: 'new' }),
+    begin('a'),
+    begin('b'),
+    release,
+    renew,
+    extend,
+  ]) {
     expect(driver.send(command)).toEqual({ refused: 'recovering', retryAfterMs: 1 })
   }
-  // At once: if the old cluster has outlived the restore, its holder's time has gone back, and its lease seems longer than the wait.
-  expect(driver.send(renew)).toEqual({ outcome: 'lost' })
   expect(driver.send(complete('a'))).toEqual({ outcome: 'completed' })
   expect(driver.send(begin('b'))).toMatchObject({ outcome: 'completed', result: { body: Uint8Array.of(1) } })
   driver.pass(1)
