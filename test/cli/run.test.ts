@@ -46,6 +46,11 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect((await stateOf(cli))?.holder).toBeUndefined()
   })
 
+  test('a name that it can’t take is told as a mistake, not as an outage', async () => {
+    const ended = await (await newCli()).run('run', 'account/=07', '--', 'true')
+    expect(ended).toMatchObject({ status: 2, err: expect.stringContaining('structured part') })
+  })
+
   test('does not run the command while the lock is held: status 3, or 0 with --on-held skip', async () => {
     const cli = await newCli()
     await cli.write('lock/job', heldFor(MINUTES_59, 'batch-3'))

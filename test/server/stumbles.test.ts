@@ -148,3 +148,14 @@ test('doctor warns of a single voter behind several addresses, as recover leaves
   const store = `raft://${(await embedded()).address},${await newAddress()}`
   expect((await alonce(['doctor', '--store', store])).out).toMatch(/warning +raft.members +voters: 1 of 1/)
 })
+
+test('status and doctor name a follower that refuses the clients’ secret: when it leads, nobody is served', async () => {
+  const clientSecret = `${SECRET}-2`
+  const a = await embedded({ name: 'a', secret: SECRET, clientSecret })
+  const b = await embedded({ name: 'b', secret: SECRET, join: [a.address] })
+  const asked = ['status', 'doctor'].map((command) =>
+    alonce([command, '--store', `raft://:${clientSecret}@${a.address},${b.address}`]),
+  )
+  for (const ended of await Promise.all(asked))
+    expect(ended).toMatchObject({ status: 1, out: expect.stringContaining(`${b.address} demands a secret`) })
+})

@@ -85,7 +85,11 @@ test('the page’s certificates pass the strict check, which Python makes since 
 test('commands name a forgotten authority and a certificate near its end; recover sees a member behind TLS', async () => {
   const [{ files: tls }, data] = [await authority(5), newFolder()]
   const a = await embedded({ name: 'a', data, tls })
-  await embedded({ name: 'b', join: [a.address], tls })
+  const b = await embedded({ name: 'b', join: [a.address], tls })
+  const misnamed = `rafts://${a.address},${b.address.replace('127.0.0.1', 'localhost')}?ca=${tls.ca}`
+  expect
+    .soft(await alonce(['status', '--store', misnamed]))
+    .toMatchObject({ status: 1, out: expect.stringContaining('name this host') })
   expect.soft((await alonce(['status', '--store', `rafts://${a.address}`])).err).toContain('?ca=')
   expect.soft((await alonce(['doctor', '--store', `rafts://${a.address}?ca=${tls.ca}`])).out).toMatch(/warning +raft.certificate/)
   await a.stop()

@@ -7,6 +7,7 @@ import { judge } from '../../stores/dynamodb/errors.ts'
 import { dynamodbStore } from '../../stores/dynamodb/store.ts'
 import { RequestLog, throughClient } from '../../stores/dynamodb/transport.ts'
 import type { Store } from '../../stores/store.ts'
+import { UsageError } from '../host.ts'
 import { type SocketError, whyUnanswered } from '../unanswered.ts'
 
 export interface ConnectionOptions {
@@ -66,6 +67,7 @@ export async function withStoreErrors<T>(tableName: string, request: Promise<T>)
   try {
     return await request
   } catch (error) {
+    if (error instanceof UsageError) throw error
     if (isAlonceError(error) && (error.cause === undefined || !error.code.startsWith('STORE_'))) throw error
     const cause = isAlonceError(error) ? error.cause : error
     const verdict = judge(cause, tableName)

@@ -11,7 +11,7 @@ import type { Backend, Finding, ListPage, ListQuery } from '../backend.ts'
 import { iso, megabytes } from '../format.ts'
 import { UsageError } from '../host.ts'
 import { positionOf, restOf, startOf } from '../position.ts'
-import { leaderOf } from './requests.ts'
+import { leaderOf, refusalAmong } from './requests.ts'
 
 export function openRaft(address: RaftAddress): Backend {
   const endpoints = endpointsAt(address)
@@ -53,10 +53,12 @@ const LOG_BYTES = 200e6
 async function diagnose(endpoints: readonly Endpoint[]): Promise<readonly Finding[]> {
   try {
     const { status, problem, freeBytes, recordBytes, data, members, certificateEndsAtMs } = (await leaderOf(endpoints)).status
+    const refusal = await refusalAmong(endpoints)
     const wanted = LOG_BYTES + 2 * recordBytes
     const remedy = freeBytes < wanted ? `Keep ${megabytes(wanted)} free, for the log and the next snapshot.` : undefined
     return [
       { check: 'raft.server', severity: status !== 'ready' ? 'error' : problem ? 'warning' : 'ok', found: problem ?? 'ready' },
+      ...(refusal === undefined ? [] : [{ check: 'raft.access', severity: 'error', found: refusal } as const]),
       { check: 'raft.disk', severity: remedy ? 'warning' : 'ok', found: `${megabytes(freeBytes)} free in ${data}`, remedy },
       ...(members.length > 1 || endpoints.length > 1 ? [reserveOf(members)] : []),
       ...(certificateEndsAtMs === undefined ? [] : [certificateUntil(certificateEndsAtMs)]),

@@ -8,11 +8,13 @@ import { CLEAR_LINE, columns, durationText, iso, megabytes } from '../format.ts'
 import { STATUS, UsageError } from '../host.ts'
 import type { Session } from '../session.ts'
 import { membersText } from './members.ts'
-import { bestOf, fetched } from './requests.ts'
+import { bestOf, fetched, refusalAmong } from './requests.ts'
 
 /** `alonce status`: ends with 1 unless the server grants locks, and all members answer. */
 export async function status(session: Session): Promise<number> {
-  const found = (await bestOf(endpointsAt(session.serverAddress()))).status
+  const endpoints = endpointsAt(session.serverAddress())
+  const best = (await bestOf(endpoints)).status
+  const found = { ...best, problem: best.problem ?? (await refusalAmong(endpoints)) }
   const { problem, behindMs, versions } = found
   const facts = {
     status: problem === undefined ? found.status : `${found.status}: ${problem}`,

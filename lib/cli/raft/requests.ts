@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
-import { AlonceError } from '../../errors.ts'
+import { AlonceError, isAlonceError } from '../../errors.ts'
 import type { ServerStatus } from '../../server/status.ts'
 import { type Endpoint, endpointAt, get, refusalOf } from '../../stores/raft/endpoint.ts'
 import { runsAlone } from '../../stores/raft/known-cluster.ts'
@@ -9,6 +9,8 @@ import { UsageError } from '../host.ts'
 import { whyUnanswered } from '../unanswered.ts'
 
 const SILENCE_MS = 10_000
+const REFUSAL_MS = 3000
+const BAD_CERTIFICATE = /CERT|SIGNATURE/
 
 export async function fetched(
   endpoint: Endpoint,
@@ -28,9 +30,9 @@ export async function fetched(
 }
 
 function remedyFor({ code = '' }: NodeJS.ErrnoException, { tls }: Endpoint): string {
-  if (code === 'ECONNRESET' && !tls) return 'If it uses TLS, write rafts://.'
+  if (code === 'ECONNRESET' && !tls) return 'It may have stopped. If it uses TLS, write rafts://.'
   if (code === 'EPROTO') return 'If it does not use TLS, write raft://.'
-  if (/CERT|SIGNATURE/.test(code))
+  if (BAD_CERTIFICATE.test(code))
     return 'Its certificate must be valid, name this host, and be of the authority in the URL: ?ca=ca.pem'
   return 'Is alonce serve running there?'
 }
@@ -65,6 +67,13 @@ export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
   // What a server has said tells more than a connection that has failed.
   const errors = asked.map((answer) => (answer as PromiseRejectedResult).reason as Error)
   throw errors.find(({ cause }) => !cause) ?? errors[0]
+}
+
+/** A member that clients can't use looks well to the others, and serves nobody when it leads. Who is silent, the leader knows. */
+export async function refusalAmong(endpoints: readonly Endpoint[]): Promise<string | undefined> {
+  const asked = await Promise.allSettled(endpoints.map((endpoint) => statusAt(endpoint, AbortSignal.timeout(REFUSAL_MS))))
+  const errors = asked.flatMap((answer) => (answer.status === 'rejected' ? [answer.reason] : []))
+  return errors.find((error) => isAlonceError(error, 'STORE_DENIED') || BAD_CERTIFICATE.test(error.cause?.code))?.message
 }
 
 export const leads = ({ status }: Found): boolean => status.role === 'leader' && status.status !== 'no-leader'

@@ -50,5 +50,5 @@ export const clusterExists = (clusterId: string): MemberFailure =>
 export const removed = (name: string, clusterId: string): MemberFailure =>
   new MemberFailure(
     'MEMBER_REMOVED',
-    `Member ${name} was removed from cluster ${clusterId}, and stops. To join again, start it with an empty folder and with "join": by itself, it would found a second cluster.`,
+    `Member ${name} was removed from cluster ${clusterId}, and stops. To join again, start it with an empty folder and with a member’s address to join (--join): by itself, it would found a second cluster.`,
   )

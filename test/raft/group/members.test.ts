@@ -81,7 +81,7 @@ describe('a removed member', () => {
     const name = { leader: fleet.lead, follower: followers(fleet)[0], learner: 'd' }[role]
     expect(await fleet.outcome(fleet.leader.members.remove(name))).toEqual({ outcome: 'changed' })
     expect(String(fleet.process(name).failure)).toContain(`Member ${name} was removed from cluster`)
-    expect(String(fleet.process(name).failure)).toContain('and with "join"')
+    expect(String(fleet.process(name).failure)).toContain('--join')
     await joined(fleet, name)
     expect(fleet.process(name).failure).toMatchObject(REMOVED)
     expect(fleet.roll).toBe('abcd'.replace(name, '').toUpperCase())
