@@ -224,31 +224,37 @@ test.each(['paid', 'declined'])('a row that is decided by hand as %s answers its
 })
 
 test.each([
-  ['nothing', { sent: 1, due: 0 }],
-  ['the mark', { sent: 1, due: 0 }],
-  ['the answer', { sent: 1, due: 1 }],
-  ['the mark and the store', { sent: 1, due: 1 }],
-])('two jobs that run every 100 days ship once when they lose %s', async (lost, expected) => {
+  ['nothing', 100, []],
+  ['the mark', 100, []],
+  ['a commit', 0.6, []],
+  ['the answer', 100, ['p1']],
+  ['the mark and the store', 100, ['p1']],
+])('two jobs ship each paid order once when they lose %s, and run every %d days', async (lost, days, stuck) => {
   const [world, job] = [new World(), await compiled(JOB, 'ship')]
   using database = new DatabaseSync(':memory:')
-  database.exec(`${TABLE} INSERT INTO payments VALUES ('p1', 'o1', 'paid', 1); ${MARK}`)
+  database.exec(
+    `${TABLE} INSERT INTO payments VALUES ('p1', 'o1', 'paid', 1), ('p2', 'o2', 'pending', 1), ('p3', 'o3', 'declined', 1); ${MARK}`,
+  )
   const [records, sql] = [memoryStore({ runtime: world.client() }), sqlOf(database)]
   const due = () => sql(`SELECT id FROM payments ${/`(WHERE .*?)`/.exec(guide)?.[1]}`)
-  let sent = 0
+  const sent: string[] = []
   for (const fault of [lost, '', '']) {
     const runtime = world.client()
     const store = faultyStore(records, { runtime })
-    const sendToWarehouse = async () => {
-      sent++
+    const sendToWarehouse = async (id: string) => {
+      sent.push(id)
       if (fault.includes('store')) store.wire.cut()
       if (fault.includes('answer')) throw new Error('no answer')
     }
     const ship = job({ store, sendToWarehouse, sql: fault.includes('mark') ? () => Promise.reject(new Error('away')) : sql })
     await world.run(Promise.allSettled([...due(), ...due()].map(({ id }) => ship(String(id)))))
     runtime.freeze()
-    await world.advance(100 * DAY_MS)
+    if (fault.includes('commit')) sql('UPDATE payments SET shipped = false')
+    sql(`UPDATE payments SET status = 'paid' WHERE id = 'p2'`)
+    await world.advance(days * DAY_MS)
   }
-  expect({ sent, due: due().length }).toEqual(expected)
+  expect({ sent, stuck: due().map(({ id }) => id) }).toEqual({ sent: ['p1', 'p2'], stuck })
+  for (const key of stuck) expect(await records.read(onceKey('ship', { key }))).toMatchObject({ label: key })
 })
 
 // Needs PostgreSQL.
