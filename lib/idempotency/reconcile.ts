@@ -1,5 +1,5 @@
-import { readable } from '../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
+import { callHook } from '../events.ts'
 import type { Fence } from '../records/record.ts'
 import type { Attempt, CallDecision } from './attempt.ts'
 import { giveBack } from './begin.ts'
@@ -72,16 +72,16 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
 }
 
 /** A look-up's own error would be taken for the payment's, and nobody repeats a payment that was "not found". */
-function asUndecided(cause: unknown, key: string): AlonceError {
-  const own = isAlonceError(cause) ? cause : undefined
+function asUndecided(error: unknown, key: string): AlonceError {
   // These say nothing of the payment.
-  if (own && /^(STORE|LEASE|CONFIG|RECORD)_/.test(own.code)) return own
-  // Lambda logs no cause.
-  const why = readable(() => String(Object(cause).message ?? cause))
-  const message = `Call again under the same key. The reconcile function has failed: ${why}`
-  const error = new AlonceError('OUTCOME_UNCERTAIN', message, { key, cause, option: 'onCrash', retryAfterMs: own?.retryAfterMs })
+  if (isAlonceError(error) && !error.expose && !error.code.startsWith('RESULT_')) return error
+  // Lambda logs no cause, and behind HTTP this becomes a response.
+  callHook('reconcile', () => Promise.reject(error))
+  const retryAfterMs = isAlonceError(error) ? error.retryAfterMs : undefined
+  const message = 'The reconcile function has failed. Call again under the same key.'
+  const details = { key, cause: error, retryAfterMs, option: 'onCrash' }
   // Some versions of h3 would take the status of the cause.
-  return Object.assign(error, { status: error.statusCode })
+  return Object.assign(new AlonceError('OUTCOME_UNCERTAIN', message, details), { status: 503 })
 }
 
 async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt> {

@@ -87,7 +87,8 @@ export function comesOfAbort(thrown: unknown): boolean {
     if (ABORTS.includes(name) || name === 'TimeoutError' || type === 'aborted') return true
     // Not by its class: another copy of this package has another one.
     if (isAlonceError(error) && reason in CODE) return true
-    if (!isAlonceError(error) && found.size < MAX_CAUSES)
+    // The cause of a failed `reconcile` is the user's error.
+    if ((!isAlonceError(error) || error.option === 'onCrash') && found.size < MAX_CAUSES)
       for (const one of [cause, errors, suppressed, disposal, ofVError].flat()) found.add(one)
   }
   return false

@@ -1,7 +1,7 @@
-import { AlonceError, withIdempotency } from 'alonce'
+import { AlonceError, electLeader, withIdempotency } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { World } from '../support/world.ts'
 
 /** The first look-up fails, and the second finds the charge. */
@@ -46,19 +46,36 @@ test('an operation around the payment does not store the failure of a look-up fo
   expect(await later(checkOut)).toBe('paid')
 })
 
-test.each([{ status: 401 }, new TypeError('a mistake')])(
-  'behind HTTP, the failure %j does not hide in a 503',
-  async (failure) => {
-    const { options, later } = setUp(failure)
-    const handler = fetchIdempotency(charge, options)
-    const pay = () => handler(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k1' } }))
-    await later(pay)
-    expect(await later(pay)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', cause: failure })
-  },
-)
+test('behind HTTP, the client is asked to come again', async () => {
+  const { options, later } = setUp(new TypeError('a mistake'))
+  const handler = fetchIdempotency(charge, options)
+  const pay = () => handler(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k1' } }))
+  await later(pay)
+  const answer = (await later(pay)) as Response
+  expect([answer.status, answer.headers.get('Retry-After')]).toEqual([503, '1'])
+})
 
-test.each(['STORE_DENIED', 'LEASE_LOST'] as const)('%s comes out of a look-up as it is', async (code) => {
-  expect(await toldAfter(new AlonceError(code, 'not now'))).toMatchObject({ code })
+test('a look-up that times out keeps an operation around the payment held, as any time-out does', async () => {
+  const { common, pay, later } = setUp(new DOMException('', 'TimeoutError'))
+  const checkOut = () => withIdempotency({ ...common, operation: 'check-out', key: 1, onCrash: 'hold', onError: 'retry' }, pay)
+  await later(pay)
+  await later(checkOut)
+  expect(await later(checkOut)).toMatchObject({ code: 'IN_PROGRESS' })
+})
+
+test.each([
+  ['AbortError', undefined],
+  ['TimeoutError', expect.any(AlonceError)],
+])('after a leader’s stop, the %s of a look-up counts as any other does', async (name, told) => {
+  const { common, pay, later } = setUp(new DOMException('', name))
+  const stop = new AbortController()
+  const onLeading = () => pay().finally(() => stop.abort())
+  await later(pay)
+  expect(await later(() => electLeader({ ...common, key: 'leader', signal: stop.signal }, { onLeading }))).toEqual(told)
+})
+
+test.each(['STORE_DENIED', 'LEASE_LOST', 'OUTCOME_UNCERTAIN'] as const)('%s comes out of a look-up as it is', async (code) => {
+  expect(await toldAfter(new AlonceError(code, 'not now'))).toMatchObject({ code, message: 'not now' })
 })
 
 test('a look-up that finds a lock held keeps the time after which to call again', async () => {
@@ -66,7 +83,8 @@ test('a look-up that finds a lock held keeps the time after which to call again'
   expect(await toldAfter(held)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', headers: { 'Retry-After': '7' } })
 })
 
-test('its message has that of the look-up: the logs of Lambda and of a batch show no cause', async () => {
-  expect(String(await toldAfter(new Error('The API key has expired.')))).toContain('The API key has expired.')
-  expect(await toldAfter(Object.create(null))).toHaveProperty('code', 'OUTCOME_UNCERTAIN')
+test('the reason goes to the log, and not into the message, which some frameworks send to the client', async () => {
+  using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  expect(String(await toldAfter(new Error('The API key has expired.')))).not.toContain('API key')
+  expect(warned).toHaveBeenCalledExactlyOnceWith('alonce: reconcile failed: The API key has expired.')
 })

@@ -26,8 +26,7 @@ const COME_AGAIN_MS = 1000
 
 /** `undefined`: not for the client. */
 export function problemOf(error: unknown, settings: HttpSettings, { key, request }: Asked): Problem | undefined {
-  // Why `reconcile` has failed belongs in the server's log.
-  if (!isAlonceError(error) || error.option === 'onCrash') return undefined
+  if (!isAlonceError(error)) return undefined
   // No other payload that can't be compared is the client's doing.
   if (error.code === 'KEY_INVALID' && request.query === 'too-long' && !settings.fingerprint)
     return problem(settings.statuses.badKey, error.code, { type: settings.documentationUrl, detail: TOO_MANY_PARAMETERS })
