@@ -145,7 +145,7 @@ function isOnlyAbort(error: unknown, signal: AbortSignal, depth = 0): boolean {
 }
 
 function partsOf(error: unknown): readonly unknown[] {
-  if (isAlonceError(error) && error.option !== 'onCrash') return []
+  if (isAlonceError(error)) return error.option === 'onCrash' ? [error.cause] : []
   if (error instanceof AggregateError) return error.errors
   const { cause, suppressed, error: disposal } = Object(error)
   // The cause of an abort may be any reason that somebody has given.

@@ -101,7 +101,7 @@ export const maybeAlive = (address: string): string =>
   `A server is running at ${address}, and does not say whether it is of this cluster. Nothing was changed. Stop it, or set its ALONCE_SECRET and ALONCE_TLS_… here too.`
 
 export const superseded = (address: string): string =>
-  `${address} runs a cluster that was restored from this one. Both would grant the same locks. To join it, start this member with an empty "data" and with --join ${address}. If it was restored by mistake, stop it, and start this member again.`
+  `${address} runs a cluster that was restored from this one. Both would grant the same locks. To join it, start this member with an empty "data" and with --members, or --join ${address}. If it was restored by mistake, stop it, and start this member again.`
 
 export const otherMembers = (given: string, recorded: string): string =>
   `This member was started with ${given}, and its cluster has ${recorded}. The cluster's list counts; alonce members changes it.`

@@ -88,3 +88,11 @@ test('the reason goes to the log, and not into the message, which some framework
   expect(String(await toldAfter(new Error('The API key has expired.')))).not.toContain('API key')
   expect(warned).toHaveBeenCalledExactlyOnceWith('alonce: reconcile failed: The API key has expired.')
 })
+
+test('a leader that is stopped with a reason of its own does not fail by a look-up that throws it', async () => {
+  const { common, pay, later } = setUp('SIGTERM')
+  const stop = new AbortController()
+  const onLeading = () => pay().finally(() => stop.abort('SIGTERM'))
+  await later(pay)
+  expect(await later(() => electLeader({ ...common, key: 'leader', signal: stop.signal }, { onLeading }))).toBeUndefined()
+})
