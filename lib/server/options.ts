@@ -53,6 +53,7 @@ export interface ServerEvent {
     | 'paused'
     | 'disk-full'
     | 'disk-free'
+    | 'disk-damaged'
     | 'recovering'
     | 'error'
     | 'failed'

@@ -92,6 +92,10 @@ class Server implements Site, Surroundings {
       full: (_, neededBytes, shortage) => {
         this.lack = shortage && { shortage, neededBytes }
       },
+      snapshotDamaged: () => {
+        const message = `The snapshot in ${this.settings.data} is damaged. The member goes on, and writes a new one from its memory. Take a backup before you stop it, and replace its disk.`
+        this.#report({ event: 'disk-damaged', message })
+      },
       callbackFailed: (error) => this.onError(error),
     }
     const onWaiting = (message: string): void => {

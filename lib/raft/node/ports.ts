@@ -114,6 +114,8 @@ export interface NodeObserver {
   callbackFailed?(error: unknown): void
   restored?(index: LogIndex): void
   snapshotTaken?(index: LogIndex): void
+  /** Found while it was sent. A new one is taken as soon as a later entry is applied. */
+  snapshotDamaged?(index: LogIndex): void
   /** A follower does not take this leader's snapshot. It is offered again later. */
   snapshotRefused?(by: MemberId, reason: SnapshotRefusal): void
   /** Nothing can be written because of `shortage`, or that is over. With `neededBytes` free it goes on (0 for `open-files`). */

@@ -182,6 +182,23 @@ describe('a follower that needs a snapshot', () => {
   })
 })
 
+test('R16 a leader that finds its snapshot damaged goes on, and takes one that it can send and start from', async () => {
+  const { cluster, lead, late } = await leftBehind()
+  const { disk, observer } = cluster.member(lead)
+  const [name = ''] = files(cluster, lead, /state$/)
+  observer.snapshotDamaged = vi.fn()
+  disk.flip(name, 8 * 100 * KIB)
+  // The new one needs an entry that the old one has not.
+  await cluster.run(1000)
+  expect(transfers(cluster)).toBeLessThanOrEqual(3)
+  expect(await cluster.execute(lead, 'next')).toMatch(/:next$/)
+  await cluster.until('it has caught up', () => cluster.appliedBy(late) === cluster.appliedBy(lead))
+  expect(observer.snapshotDamaged).toHaveBeenCalledOnce()
+  cluster.start(lead)
+  await cluster.run(1000)
+  expect(cluster.appliedBy(lead)).toBe(cluster.appliedBy(late))
+})
+
 describe('stop() leaves no operation running and no file open', () => {
   async function expectCleanStop(cluster: Cluster, id: number): Promise<void> {
     const { disk } = cluster.member(id)

@@ -35,7 +35,7 @@ class Given {
       reportSnapshot: (_: MemberId, how: string) => this.journal.push(how),
       status: () => ({ progress: [] }) as unknown as RaftStatus,
     }
-    this.sender = new SnapshotSender({ ...ports, core, observer: {} }, 0.5)
+    this.sender = new SnapshotSender({ ...ports, core, observer: {}, damaged: () => this.journal.push('damaged') }, 0.5)
     this.receiver = new SnapshotReceiver({
       ...ports,
       objection: () => undefined,

@@ -36,6 +36,7 @@ export class Compactor {
   readonly #ports: CompactorPorts
   readonly #tasks: Tasks
   #measuredAt: number | undefined
+  #damaged: LogIndex | undefined
   #isTight = false
   #pauseTicks = 0
   #failures = 0
@@ -56,6 +57,13 @@ export class Compactor {
     if (step !== undefined) this.#tasks.add(step.then(this.#ports.changed, (error: unknown) => this.#pause(error)))
   }
 
+  /** For a damaged one. The state in memory may be the only whole copy, so the member must not stop. */
+  replace(snapshot: LogIndex): void {
+    if (snapshot <= (this.#damaged ?? 0)) return
+    this.#damaged = snapshot
+    this.#ports.observer.snapshotDamaged?.(snapshot)
+  }
+
   /** Gives up a snapshot that is being taken. Resolves when no step is in progress. */
   interrupt(): Promise<void> {
     this.#isInterrupted = true
@@ -70,6 +78,7 @@ export class Compactor {
     if (this.#pauseTicks > 0) return undefined
     // Segments may be left over although their entries are gone.
     if (log.removableTo(upTo) !== undefined) return log.compact(upTo)
+    if (covered === this.#damaged && applier.at.index > covered) return this.#takeSnapshot()
     const removable = log.removableTo(applier.at.index) ?? 0
     const grown = log.sizes.bytesBetween(covered, applier.at.index)
     const wouldFree = removable > covered

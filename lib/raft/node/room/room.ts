@@ -11,7 +11,7 @@ import { SnapshotReceiver } from './receiver.ts'
 import { type SenderPorts, SnapshotSender } from './sender.ts'
 import { Tasks } from './tasks.ts'
 
-export interface RoomPorts extends Omit<SenderPorts & CompactorPorts, 'tasks' | 'isFull' | 'neededAfter'> {
+export interface RoomPorts extends Omit<SenderPorts & CompactorPorts, 'tasks' | 'isFull' | 'neededAfter' | 'damaged'> {
   readonly random: RandomSource
   /** To the protocol, or to the member that it is addressed to. */
   readonly deliver: (message: Message | StorageResponse) => void
@@ -46,7 +46,8 @@ export class LogRoom {
     this.#ports = ports
     this.#tasks = tasks
     this.writer = new LogWriter({ ...ports, tasks, written, install: (snapshot, follows) => this.#install(snapshot, follows) })
-    this.#sender = new SnapshotSender({ ...ports, tasks }, ports.random.fraction())
+    const damaged = (snapshot: LogIndex): void => this.#compactor.replace(snapshot)
+    this.#sender = new SnapshotSender({ ...ports, tasks, damaged }, ports.random.fraction())
     this.#receiver = new SnapshotReceiver({ ...ports, tasks, complete, objection: () => this.#objection() })
     const isFull = (): boolean => this.writer.shortage === 'room'
     this.#compactor = new Compactor({ ...ports, isFull, neededAfter: () => this.#sender.neededAfter })

@@ -1,6 +1,7 @@
 import type { LogIndex, MemberId } from '../../core/entry.ts'
 import type { MsgSnap } from '../../core/messages.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
+import { isLogFailure } from '../../log/failure.ts'
 import type { RaftLog } from '../../log/log.ts'
 import type { Network, NodeObserver, SnapshotPartResp, SnapshotRefusal } from '../ports.ts'
 import { Outgoing } from './outgoing.ts'
@@ -14,6 +15,7 @@ export interface SenderPorts {
   readonly observer: NodeObserver
   readonly settings: RoomSettings
   readonly tasks: Tasks
+  readonly damaged: (snapshot: LogIndex) => void
 }
 
 /** The leader's side of catching up: sends snapshots, and knows which entries their receivers will need next. */
@@ -50,7 +52,12 @@ export class SnapshotSender {
     this.#transfers.get(to)?.cancel()
     this.#transfers.set(to, transfer)
     this.#catchingUp.set(to, snapshot.index)
-    tasks.add(transfer.run(message))
+    const unread = (error: unknown): void => {
+      if (!isLogFailure(error, 'LOG_DAMAGED')) throw error
+      transfer.cancel() // it ends by silence, as after a refusal
+      this.#ports.damaged(snapshot.index)
+    }
+    tasks.add(transfer.run(message).catch(unread))
   }
 
   handle(response: SnapshotPartResp): void {
