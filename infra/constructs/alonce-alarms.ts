@@ -7,6 +7,7 @@ import {
   TreatMissingData,
 } from 'aws-cdk-lib/aws-cloudwatch'
 import { Construct } from 'constructs'
+import { refuseUnknown } from '../../lib/check.ts'
 import { AlonceEvents, type EventSource } from './alonce-events.ts'
 
 /** The metrics of a table that have alarms. */
@@ -29,8 +30,10 @@ type AlarmSettings = Pick<AlarmProps, 'metric' | 'threshold' | 'alarmDescription
 export class AlonceAlarms extends Construct {
   readonly all: readonly Alarm[]
 
-  constructor(scope: Construct, id: string, { table, services = [], actions = [] }: AlonceAlarmsProps) {
+  constructor(scope: Construct, id: string, props: AlonceAlarmsProps) {
     super(scope, id)
+    refuseUnknown({ ...props }, 'AlonceAlarms', ['table', 'services', 'actions'])
+    const { table, services = [], actions = [] } = props
     this.all = [
       this.#alarm('Throttled', {
         metric: table.metricThrottles(),

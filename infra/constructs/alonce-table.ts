@@ -2,6 +2,7 @@ import { AttributeType, Billing, type ITableV2, type TablePropsV2, TableV2 } fro
 import type { IKey } from 'aws-cdk-lib/aws-kms'
 import { RemovalPolicy, Stack, Token } from 'aws-cdk-lib/core'
 import type { Construct } from 'constructs'
+import { refuseUnknown } from '../../lib/check.ts'
 import { configInvalid } from '../../lib/errors.ts'
 import { AlonceTableAccess } from './alonce-table-access.ts'
 import { tableWithKey } from './encryption.ts'
@@ -85,7 +86,19 @@ class ImportedTable extends AlonceTableAccess {
 const arnOf = (scope: Construct, tableName: string): string =>
   Stack.of(scope).formatArn({ service: 'dynamodb', resource: 'table', resourceName: tableName })
 
+const PROPS: readonly (keyof AlonceTableProps)[] = [
+  'tableName',
+  'encryptionKey',
+  'maxWriteRequestUnits',
+  'maxReadRequestUnits',
+  'pointInTimeRecovery',
+  'deletionProtection',
+  'removalPolicy',
+  'contributorInsights',
+]
+
 function tableOptions(props: AlonceTableProps): TablePropsV2 {
+  refuseUnknown({ ...props }, 'AlonceTable', PROPS)
   const { tableName, maxReadRequestUnits, maxWriteRequestUnits } = props
   for (const [option, units] of Object.entries({ maxReadRequestUnits, maxWriteRequestUnits })) {
     if (units !== undefined && !(Number.isInteger(units) && units >= 1))

@@ -2,6 +2,7 @@ import { Grant, type IGrantable } from 'aws-cdk-lib/aws-iam'
 import type { IKey } from 'aws-cdk-lib/aws-kms'
 import { Stack } from 'aws-cdk-lib/core'
 import type { Construct } from 'constructs'
+import { refuseUnknown } from '../../lib/check.ts'
 import { configInvalid } from '../../lib/errors.ts'
 
 /** The requests of locks. IAM allows a transaction by its items' actions. */
@@ -39,7 +40,9 @@ export interface GrantedTable extends Construct {
 }
 
 /** @throws AlonceError `CONFIG_INVALID` */
-export function grantUse(table: GrantedTable, grantee: IGrantable, { leadingKeys, guard = false }: UseOptions): Grant {
+export function grantUse(table: GrantedTable, grantee: IGrantable, options: UseOptions): Grant {
+  refuseUnknown({ ...options }, 'a grant', ['leadingKeys', 'guard'])
+  const { leadingKeys, guard = false } = options
   const conditions = leadingKeys && onlyLeadingKeys(leadingKeys)
   const onlyLocks = leadingKeys?.every((pattern) => /^[^/]+\/lock\//.test(pattern)) ?? false
   const actions = [...LOCKS, ...(onlyLocks ? [] : [PARTS]), ...(guard ? [GUARD] : [])]

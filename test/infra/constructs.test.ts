@@ -154,6 +154,13 @@ describe('AlonceTable', () => {
     ['an empty list of leading keys', () => grantUse([]), /"leadingKeys" is empty/],
     ['a pattern for all namespaces', () => grantUse(['*']), /does not begin with a namespace/],
     ['a pattern inside a namespace', () => grantUse(['payments*']), /write "payments\/\*"/],
+    ['a prop of CDK’s own table', () => tableWith({ encryption: {} } as object), /"encryption" is not an option/],
+    [
+      'a misspelt limit of a grant',
+      () => tableWith().table.grantUse({} as never, { leadingKey: ['a/*'] } as object),
+      /"leadingKey" is not/,
+    ],
+    ['misspelt actions of alarms', () => tableWith().table.alarms({ alarmActions: [] } as object), /"alarmActions" is not/],
     ['an unset namespace', () => new AlonceEvents({ namespace: undefined as never, service: 'pay' }), /"namespace"/],
     ['an unset service', () => new AlonceEvents({ namespace: 'Shop', service: undefined as never }), /"service"/],
     ['an ARN for a name', () => AlonceTable.fromTableName(new Stack(), 'T', 'arn:aws:dynamodb:x'), /fromTableArn/],
