@@ -1,4 +1,5 @@
 import { type AlonceError, configInvalid, isAlonceError } from '../errors.ts'
+import { emitWarning } from '../events.ts'
 import { type LeaseSignal, quietAtRelease } from '../lease/ended.ts'
 import { type Grant, Lease } from '../lease/lease.ts'
 import { startTiming } from '../lease/timing.ts'
@@ -99,6 +100,15 @@ export interface LockGrant extends Grant {
 /** A renewal that finds its row locked pauses for up to half a second. */
 const MAX_GIVE_WAY_MS = 600
 const MIN_RELEASE_MS = 100
+
+const warnedStores = /* @__PURE__ */ new WeakSet<object>()
+
+/** No error: the guard does protect, and a payment may have been made before it. */
+function warnOfOthers({ store, fair, share }: LockRequest): void {
+  if (!(fair || share) || warnedStores.has(store)) return
+  warnedStores.add(store)
+  emitWarning('alonce: guard({ within }) blocks the other callers of a fair or shared lock, or a semaphore. Take a plain lock')
+}
 
 /** Its fields are private, so that printing a handle shows no owner. */
 export class LeasedLock implements HeldLock {
@@ -204,6 +214,7 @@ export class LeasedLock implements HeldLock {
     if (!store.within) throw this.#unable()
     // Its function has given up, and the connection may be another's by now.
     if (this.#isDisposed) throw this.#lease.endedError()
+    warnOfOthers(this.#request)
     const { outcome } = await store.within(transaction).guard(key, this.#grant, this.#afterRenewal())
     if (outcome === 'lost') throw this.#lease.lose(outcome)
   }

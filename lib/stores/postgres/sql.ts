@@ -105,6 +105,7 @@ export function statements(name: string): Statements {
       ) r ON true ORDER BY r.key`,
     // In a transaction of the caller's, whose number tells it from others.
     pin: 'SELECT pg_current_xact_id()::text AS id',
+    // FOR KEY SHARE would let renewals pass. But PostgreSQL 15 loses such a lock if it is taken during the update of a large row.
     share: `${locked} FOR SHARE`,
     lock: `${locked} FOR UPDATE`,
     level: `SELECT current_setting('transaction_isolation') AS level`,

@@ -620,6 +620,19 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     await lock.release()
   })
 
+  test.each([
+    [{}, 0],
+    [{ fair: true }, 1],
+    [{ mode: 'shared' }, 1],
+    [{ limit: 2 }, 1],
+  ] as const)('L26 guard: it warns once where others have to write the record meanwhile: %o', async (options, warnings) => {
+    using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const own = postgresStore({ client: database.client, table, ...PATIENT })
+    const work = () => withLock({ store: own, key: randomUUID(), ...options }, (lock) => database.begin(lock.guard))
+    await work().then(work)
+    expect(warned).toHaveBeenCalledTimes(warnings)
+  })
+
   test('L26 guard: after a takeover the transaction can’t be committed', async () => {
     const key = randomUUID()
     const lock = await acquireLock({ store, key })
