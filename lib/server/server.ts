@@ -13,7 +13,7 @@ import { Lookout } from './lookout.ts'
 import { type OpenFolder, openFolder } from './member.ts'
 import { folderError, type Lack } from './mistakes.ts'
 import type { ServerEvent, ServerSettings } from './options.ts'
-import { succeed } from './peers/succession.ts'
+import { handOverToReachable, succeed } from './peers/succession.ts'
 import { refuseSuperseded } from './peers/survey.ts'
 import { Transport } from './peers/transport.ts'
 import { type Member, newState } from './service.ts'
@@ -135,6 +135,8 @@ class Server implements Site, Surroundings {
   async #refreshCertificate(): Promise<void> {
     const { certificates } = this
     if (certificates && (await certificates.refresh(systemClock.wall()))) this.#listener.useCertificate(certificates.current.pem)
+    const hasEnded = certificates !== undefined && certificates.current.endsAtMs < systemClock.wall()
+    if (hasEnded && this.#folder) await handOverToReachable(this.#folder.node, this.transport)
   }
 
   #stop(failure?: AlonceError): Promise<void> {

@@ -1,10 +1,11 @@
 import { exec } from 'node:child_process'
+import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, onTestFinished, test } from 'vitest'
 import { lockKey } from '../../lib/records/key.ts'
@@ -25,7 +26,7 @@ const page = readFileSync(join(import.meta.dirname, '../../docs/operate/cluster.
 async function authority(days: number) {
   const cwd = newFolder()
   const [found = '', sign = ''] = page.match(/^openssl req (.*\\\n)*.*/gm) ?? []
-  const issue = (lasting: number) => promisify(exec)(sign.replace('-days 365', `-days ${lasting}`), { cwd })
+  const issue = (lasting: number, more = '') => promisify(exec)(sign.replace('-days 365', `-days ${lasting} ${more}`), { cwd })
   await promisify(exec)(found, { cwd })
   await issue(days)
   return { issue, files: { cert: join(cwd, 'a.pem'), key: join(cwd, 'a.key'), ca: join(cwd, 'ca.pem') } }
@@ -107,6 +108,49 @@ test('it warns 30, 7 and 1 days before the end, and at the end; a damaged file c
   writeFileSync(files.key, '')
   expect(await certificates.refresh(0)).toBe(false)
   expect(certificates.current).toBe(first)
+})
+
+test('a key of another type than the certificate changes nothing: no handshake would work', async () => {
+  const { files } = await authority(40)
+  const certificates = new Certificates(files, await readCertificate(files), () => undefined)
+  writeFileSync(files.key, generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }))
+  expect(await certificates.refresh(0)).toBe(false)
+})
+
+test.each([
+  ['serverAuth', true],
+  ['serverAuth,clientAuth', false],
+])('a new certificate for %s is told as one that members refuse: %s', async (purposes, isTold) => {
+  const [{ files, issue }, told] = [await authority(40), [] as string[]]
+  const certificates = new Certificates(files, await readCertificate(files), ({ message }) => told.push(message))
+  await issue(40, `-addext extendedKeyUsage=${purposes}`)
+  await certificates.refresh(0)
+  expect(told.map((message) => message.includes('clientAuth'))).toEqual([isTold])
+})
+
+test('a leader whose certificate has ended hands over to the member that clients can connect to', async () => {
+  const { files } = await authority(40)
+  const start = async (name: string, more = {}) => {
+    const cwd = newFolder()
+    cpSync(dirname(files.ca), cwd, { recursive: true })
+    const { address } = await embedded({ name, ...more, tls: { ...files, cert: join(cwd, 'a.pem') } })
+    const end = () =>
+      promisify(exec)(
+        'openssl req -new -key a.key -subj /CN=a | openssl x509 -req -CA ca.pem -CAkey ca.key -days 0 -out ended.pem && mv ended.pem a.pem',
+        { cwd },
+      )
+    return { name, address, end, url: `rafts://${address}?ca=${files.ca}` }
+  }
+  const a = await start('a')
+  const members = [a, await start('b', { join: [a.address] }), await start('c', { join: [a.address] })]
+  const statusAt = async ({ url } = a) => JSON.parse((await alonce(['status', '--json', '--store', url])).out)
+  await expect.poll(() => statusAt()).toMatchObject({ members: [{ voter: true }, { voter: true }, { voter: true }] })
+  const { leader } = await statusAt()
+  const sound = members.findLast(({ name }) => name !== leader) ?? a
+  await Promise.all(members.filter((member) => member !== sound).map(({ end }) => end()))
+  await expect.poll(() => statusAt(sound)).toMatchObject({ role: 'leader' })
+  await using store = await openStore(sound.url, { requestTimeoutMs: 60_000 })
+  expect(await pay(store, 'paid')).toBe('paid')
 })
 
 test('a file that hangs is not read again meanwhile: that would take the threads that the log needs', async () => {

@@ -1,6 +1,8 @@
 import { type MemberId, NONE } from '../../raft/core/entry.ts'
 import type { RaftNode } from '../../raft/node/node.ts'
 import { sleep, type Timer } from '../../runtime.ts'
+import { knock } from './survey.ts'
+import type { Transport } from './transport.ts'
 
 /** Longer than a pre-vote takes in one data centre. */
 const TURN_MS = 15
@@ -42,5 +44,16 @@ export async function handOver(node: RaftNode, timer: Timer): Promise<void> {
   for (let step = 0; step < HAND_OVER_STEPS && [node.id, NONE].includes(node.status().lead); step++) {
     node.handOver()
     await sleep(timer, TURN_MS)
+  }
+}
+
+/** For a member that clients can't connect to any more. Where all certificates have ended, it leads on for those that are connected. */
+export async function handOverToReachable(node: RaftNode, transport: Transport): Promise<void> {
+  const { role, term, configuration } = node.status()
+  if (role !== 'leader') return
+  for (const { id, address } of node.group.members) {
+    if (id === node.id || !configuration.voters.includes(id) || !transport.outgoing.get(id)?.answers) continue
+    const isReady = (await knock(transport.endpointAt(address), '/health/ready')) === 200
+    if (isReady && node.status().term === term) return node.transferLeadership(id)
   }
 }

@@ -1,11 +1,12 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
+import type { RequestOptions } from 'node:https'
 import { AlonceError } from '../../errors.ts'
 import { type FolderIdentity, IDENTITY_FILE, readIdentity } from '../../raft/group/identity-file.ts'
 import { addressesOf, type Hello } from '../../raft/group/peers.ts'
 import { type GroupRecord, newer } from '../../raft/group/record.ts'
 import type { Disk } from '../../raft/log/disk.ts'
-import { endpointAt, get } from '../../stores/raft/endpoint.ts'
+import { type Endpoint, endpointAt, get } from '../../stores/raft/endpoint.ts'
 import { otherCluster, superseded, twin, WrongFolderError } from '../mistakes.ts'
 import { callOnce, HELLO_PATH } from './hello.ts'
 import type { Transport } from './transport.ts'
@@ -30,17 +31,20 @@ export async function survey(transport: Transport, group: GroupRecord, except?: 
 
 const KNOCK_MS = 5000
 
+/** The status of the answer, on a new connection; `undefined`: there was none. */
+export async function knock(endpoint: Endpoint, path: string, options: RequestOptions = {}): Promise<number | undefined> {
+  const request = get(endpoint, path, { timeout: KNOCK_MS, ...options })
+  request.on('timeout', () => request.destroy(new Error('timed out'))).on('error', () => undefined)
+  const [response] = (await once(request, 'response').catch(() => [])) as [IncomingMessage?]
+  request.destroy()
+  return response?.statusCode
+}
+
 /** Whether a server there demands a secret or a certificate. It is sent neither, so its own certificate does not matter. */
 export async function isGuarded(address: string): Promise<boolean> {
-  const options = { method: 'POST', timeout: KNOCK_MS, rejectUnauthorized: false }
-  const knocks = [{}, { tls: {} }].map(async (access) => {
-    const request = get(endpointAt(address, access), HELLO_PATH, options)
-    request.on('timeout', () => request.destroy(new Error('timed out'))).on('error', () => undefined)
-    const [response] = (await once(request, 'response').catch(() => [])) as [IncomingMessage?]
-    request.destroy()
-    return response?.statusCode === 401 || response?.statusCode === 403
-  })
-  return (await Promise.all(knocks)).includes(true)
+  const options = { method: 'POST', rejectUnauthorized: false }
+  const knocks = [{}, { tls: {} }].map((access) => knock(endpointAt(address, access), HELLO_PATH, options))
+  return (await Promise.all(knocks)).some((status) => status === 401 || status === 403)
 }
 
 /**
