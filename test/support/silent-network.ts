@@ -23,6 +23,7 @@ export async function silentNetwork(to: URL) {
       }
       return pairs.length
     },
+    refuseNew: () => void proxy.close(),
     close: () => {
       for (const socket of pairs.flat()) socket.destroy()
       proxy.close()

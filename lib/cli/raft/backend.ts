@@ -52,8 +52,9 @@ const LOG_BYTES = 200e6
 
 async function diagnose(endpoints: readonly Endpoint[]): Promise<readonly Finding[]> {
   try {
-    const { status, problem, freeBytes, recordBytes, data, members, certificateEndsAtMs } = (await leaderOf(endpoints)).status
-    const refusal = await refusalAmong(endpoints)
+    const best = await leaderOf(endpoints)
+    const { status, problem, freeBytes, recordBytes, data, members, certificateEndsAtMs } = best.status
+    const refusal = await refusalAmong(endpoints, best)
     const wanted = LOG_BYTES + 2 * recordBytes
     const remedy = freeBytes < wanted ? `Keep ${megabytes(wanted)} free, for the log and the next snapshot.` : undefined
     return [

@@ -13,8 +13,8 @@ import { bestOf, fetched, refusalAmong } from './requests.ts'
 /** `alonce status`: ends with 1 unless the server grants locks, and all members answer. */
 export async function status(session: Session): Promise<number> {
   const endpoints = endpointsAt(session.serverAddress())
-  const best = (await bestOf(endpoints)).status
-  const found = { ...best, problem: best.problem ?? (await refusalAmong(endpoints)) }
+  const best = await bestOf(endpoints)
+  const found = { ...best.status, problem: best.status.problem ?? (await refusalAmong(endpoints, best)) }
   const { problem, behindMs, versions } = found
   const facts = {
     status: problem === undefined ? found.status : `${found.status}: ${problem}`,

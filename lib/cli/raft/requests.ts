@@ -70,10 +70,22 @@ export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
 }
 
 /** A member that clients can't use looks well to the others, and serves nobody when it leads. Who is silent, the leader knows. */
-export async function refusalAmong(endpoints: readonly Endpoint[]): Promise<string | undefined> {
-  const asked = await Promise.allSettled(endpoints.map((endpoint) => statusAt(endpoint, AbortSignal.timeout(REFUSAL_MS))))
-  const errors = asked.flatMap((answer) => (answer.status === 'rejected' ? [answer.reason] : []))
-  return errors.find((error) => isAlonceError(error, 'STORE_DENIED') || BAD_CERTIFICATE.test(error.cause?.code))?.message
+export async function refusalAmong(endpoints: readonly Endpoint[], found: Found): Promise<string | undefined> {
+  const heard = found.status.members.filter(({ silence }) => silence === undefined)
+  const leaders = heard
+    .filter((member) => member.leads && !leads(found))
+    .map(({ address }) => endpointAt(address, found.endpoint))
+  const refusalAt = (endpoint: Endpoint): Promise<string | undefined> =>
+    statusAt(endpoint, AbortSignal.timeout(REFUSAL_MS)).then(
+      () => undefined,
+      (error) => {
+        if (isAlonceError(error, 'STORE_DENIED') || BAD_CERTIFICATE.test(error.cause?.code)) return error.message
+        if (!error.cause || !heard.some(({ address }) => address === endpoint.address)) return undefined
+        return `${endpoint.name} is reached from its cluster, but not from this machine: while it leads, no call from here works. Check the firewall.`
+      },
+    )
+  const others = [...endpoints, ...leaders].filter((endpoint) => endpoint !== found.endpoint)
+  return (await Promise.all(others.map(refusalAt))).find((refusal) => refusal !== undefined)
 }
 
 export const leads = ({ status }: Found): boolean => status.role === 'leader' && status.status !== 'no-leader'
