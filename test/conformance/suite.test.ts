@@ -54,6 +54,12 @@ describe('the suite itself', () => {
     expect(execute.mock.calls.filter(([command]) => command.type === 'lock.acquire')).toHaveLength(21)
   })
 
+  test('one store object for all clients is refused: its calls take turns, and no race would reach the database', async () => {
+    const store = Object.assign(memoryStore({ runtime: world.client() }), { name: 'mysql' })
+    const { bodies } = found({}, { ...plain, connect: () => ({ store }) })
+    await expect(bodies[0]?.()).rejects.toThrow('a new store')
+  })
+
   test('a store that can’t move time and doesn’t say why is told so', async () => {
     const { bodies } = found({}, plain)
     const ends = await Promise.allSettled(bodies.map((body) => body()))

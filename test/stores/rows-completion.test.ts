@@ -108,3 +108,17 @@ test.each([56_000, 57_000, 58_000, 100_000])('I40 an outage that ends after %i m
   await world.advance(120_000)
   expect(await world.run(payAll())).toEqual(Array(20).fill(receipt))
 })
+
+test('I40 so is one at which rows of your own let their driver’s error out', async () => {
+  let writes = 0
+  const told = await duplicate(new World(), () => {
+    if (++writes === 2) throw new Error('read ECONNRESET')
+  })
+  expect(told).toEqual({ value: invoice })
+})
+
+test('I33 at the beginning such an error is no outage: it may be a denial', async () => {
+  const denial = new Error('access denied')
+  const told = duplicate(new World(), () => Promise.reject(denial), { onStoreUnavailable: 'run-unprotected' })
+  await expect(told).rejects.toBe(denial)
+})

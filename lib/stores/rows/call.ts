@@ -296,7 +296,10 @@ export class RowsCall {
         })
       }
       wait(false)
-      answer.then((value) => resolve({ answer: value, settle }), reject)
+      // Rows of your own may let their driver's error out. What has begun must be sent again; for new work it is no outage.
+      const fail = (error: unknown): void =>
+        reject(isAlonceError(error) || this.rank === 'new' ? error : unanswered(rows.name, error, true))
+      answer.then((value) => resolve({ answer: value, settle }), fail)
     })
   }
 }

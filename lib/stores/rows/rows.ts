@@ -5,7 +5,7 @@ import type { Interval } from '../../records/time.ts'
  * The one thing that a database must be able to do to carry Alonce: keep one row for each key, and change it only if it is still the
  * one that was read. `rowStore(rows)` makes a `Store` of it, and `quorumStore` joins several.
  *
- * Both calls are linearizable, and show no write that a crash can take back. They throw AlonceError `STORE_UNAVAILABLE` (its
+ * Both calls are linearizable, and show no write that a crash or a failover can take back. They throw AlonceError `STORE_UNAVAILABLE` (its
  * `maybeApplied` says whether the swap may have been applied all the same; by default it may), `STORE_NOT_FOUND`, `STORE_DENIED` or
  * `STORE_SCHEMA`. The store stops waiting by itself, but only they can give up a connection that does not answer.
  */

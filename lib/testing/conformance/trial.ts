@@ -8,7 +8,7 @@ import { faultyStore, type Wire } from '../faulty-store.ts'
 
 /** A fresh store, as the factory gives it to one case. */
 export interface StoreUnderTest {
-  /** The store as one more client sees it. A case calls it up to four times. */
+  /** The store as one more client sees it: a new object, for the same records. A case calls it up to four times. */
   connect(): Connection
   /** Moves the store's time. Without it, name the reason in `skip.time`. */
   advance?(ms: number): Promise<void>
@@ -81,8 +81,14 @@ export class Trial {
 
   constructor(subject: StoreUnderTest) {
     this.subject = subject
-    this.a = connect(subject)
-    this.b = connect(subject)
+    const [a, b] = [subject.connect(), subject.connect()]
+    // A store in memory is its own database.
+    assert(
+      a.store !== b.store || a.store.name === 'memory',
+      'connect() must make a new store each time. The calls of one take turns, so no race would reach the database.',
+    )
+    this.a = clientOf(a)
+    this.b = clientOf(b)
     const id = this.a.store.runtime.random.id()
     this.lock = lockKey(['conformance', id])
     this.once = `once/conformance/${id}` as RecordKey
@@ -149,12 +155,8 @@ export class Trial {
   }
 }
 
-function connect(subject: StoreUnderTest): Client {
-  const { store, wire } = subject.connect()
-  return wire ? { store, wire } : faultyClient(store)
-}
-
-function faultyClient(store: Store): Client {
+function clientOf({ store, wire }: Connection): Client {
+  if (wire) return { store, wire }
   const faulty = faultyStore(store)
   return { store: faulty, wire: faulty.wire }
 }
