@@ -69,7 +69,7 @@ export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
   throw errors.find(({ cause }) => !cause) ?? errors[0]
 }
 
-/** A member that clients can't use looks well to the others, and serves nobody when it leads. Who is silent, the leader knows. */
+/** What `found` can't see: a member that clients can't use, and that serves nobody when it leads; or a cut between two others. */
 export async function refusalAmong(endpoints: readonly Endpoint[], found: Found): Promise<string | undefined> {
   const heard = found.status.members.filter(({ silence }) => silence === undefined)
   const leaders = heard
@@ -77,7 +77,11 @@ export async function refusalAmong(endpoints: readonly Endpoint[], found: Found)
     .map(({ address }) => endpointAt(address, found.endpoint))
   const refusalAt = (endpoint: Endpoint): Promise<string | undefined> =>
     statusAt(endpoint, AbortSignal.timeout(REFUSAL_MS)).then(
-      () => undefined,
+      ({ status: { name, members, clusterId } }) => {
+        const cut = members.find(({ id, silence }) => silence !== undefined && heard.some((member) => member.id === id))
+        if (!cut || clusterId !== found.status.clusterId) return undefined
+        return `${name} does not reach ${cut.name} at ${cut.address}, so the next election may fail. If that lasts, check the firewall between them.`
+      },
       (error) => {
         if (isAlonceError(error, 'STORE_DENIED') || BAD_CERTIFICATE.test(error.cause?.code)) return error.message
         if (!error.cause || !heard.some(({ address }) => address === endpoint.address)) return undefined
