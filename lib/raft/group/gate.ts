@@ -50,7 +50,8 @@ export class Gate implements Listener {
     const { node } = this.#ports
     if (message.to !== node.id || message.from === node.id || !this.#learn(sender.group)) return
     if (memberOf(this.#group, message.from)?.diskId !== sender.diskId) return
-    this.#heardAt.set(message.from, this.#tick)
+    // Who hears nobody sends these all the time.
+    if (message.type !== 'MsgPreVote') this.#heardAt.set(message.from, this.#tick)
     node.receive(message)
   }
 

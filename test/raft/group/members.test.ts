@@ -114,6 +114,18 @@ test('a change is refused if it names nobody, costs the majority, or comes durin
   expect(await members.remove(down)).toEqual(refusal('under way'))
 })
 
+test('a voter that nobody can call does not count for a removal, though it keeps asking for votes', async () => {
+  const fleet = await Fleet.of('abc')
+  const [[deaf, up], { members }] = [followers(fleet), fleet.leader]
+  const { id } = fleet.node(deaf)
+  fleet.loses = ({ to }) => to === id
+  await fleet.run(200)
+  for (let turn = 0; turn < 10; turn++) {
+    expect(await fleet.outcome(members.remove(up), 0)).toMatchObject({ reason: expect.stringContaining('1 of 2 voters') })
+    await fleet.run(50)
+  }
+})
+
 test.each(['a', 'abc'])('all addresses of %s may change at once', async (names) => {
   const fleet = await Fleet.of(names)
   const members = [...names].map((name) => `${name}:2`)
