@@ -1,5 +1,7 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
+import { systemRuntime } from '../../lib/runtime.ts'
 import { Forwarder } from '../../lib/server/peers/forwarder.ts'
+import { bare } from '../../lib/server/service.ts'
 import { endpointAt } from '../../lib/stores/raft/endpoint.ts'
 import { NO_BODY } from '../../lib/stores/raft/protocol.ts'
 import { standIns } from '../support/stand-in-members.ts'
@@ -27,4 +29,16 @@ test('and the member that has replaced its leader under the same name', async ()
   Object.assign(cluster, { leader: 4, routes: [4] })
   node.lead = 4
   expect(await ask()).toBe('done')
+})
+
+test('it does not try again after seconds: its client has gone, and a lock would be granted to nobody', async () => {
+  let nowMs = 0
+  using _ = vi.spyOn(systemRuntime.clock, 'monotonic').mockImplementation(() => nowMs)
+  const node = { id: 1, lead: 1, group: { members: [1, 2, 3] } }
+  const forwarder = new Forwarder(node as never, {} as never, (_kind, _body, answer) => {
+    nowMs += 3000
+    answer(bare('not-leader'))
+  })
+  expect(await forwarder.ask('execute', NO_BODY)).toMatchObject({ outcome: 'not-leader' })
+  expect(nowMs).toBeLessThan(10_000)
 })

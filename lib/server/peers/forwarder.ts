@@ -10,6 +10,8 @@ import type { Transport } from './transport.ts'
 const TRIES = 40
 const PAUSE_MS = 25
 const SILENCE_MS = 6000
+/** No try begins later: the client has gone, and a lock would be granted to nobody. */
+const LAST_TRY_MS = 5000
 
 /** Passes the requests of HTTP clients on to the leader, whole, so that any load balancer will do. */
 export class Forwarder {
@@ -28,12 +30,14 @@ export class Forwarder {
 
   /** Sends again only what was certainly not applied. */
   async ask(kind: RequestKind, body: Uint8Array): Promise<Answer> {
+    const untilMs = systemRuntime.clock.monotonic() + LAST_TRY_MS
     for (let tries = 1; ; tries++) {
       this.follow()
       const link = this.#link
       const answer = await (link ? passOn(link, kind, body) : new Promise<Answer>((resolve) => this.#here(kind, body, resolve)))
       if (answer.outcome !== 'not-leader' || tries === TRIES || this.#node.group.members.length === 1) return answer
       await sleep(systemRuntime.timer, PAUSE_MS)
+      if (systemRuntime.clock.monotonic() > untilMs) return answer
     }
   }
 
