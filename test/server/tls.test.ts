@@ -11,6 +11,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { lockKey } from '../../lib/records/key.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { Certificates, readCertificate } from '../../lib/server/certificates.ts'
+import { admit } from '../../lib/server/http/access.ts'
 import { raftStore } from '../../lib/server/index.ts'
 import { Forwarder } from '../../lib/server/peers/forwarder.ts'
 import { askHello } from '../../lib/server/peers/hello.ts'
@@ -151,6 +152,11 @@ test('a leader whose certificate has ended hands over to the member that clients
   await expect.poll(() => statusAt(sound)).toMatchObject({ role: 'leader' })
   await using store = await openStore(sound.url, { requestTimeoutMs: 60_000 })
   expect(await pay(store, 'paid')).toBe('paid')
+})
+
+test('a resumed session without a certificate is no member’s, though Node 22.18 calls it authorized', () => {
+  const request = { headers: {}, socket: { authorized: true, getPeerX509Certificate: () => undefined } }
+  expect(() => admit(request as never, 'members', { tls: {} } as never)).toThrow('needs a certificate')
 })
 
 test('a file that hangs is not read again meanwhile: that would take the threads that the log needs', async () => {

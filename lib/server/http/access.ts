@@ -7,10 +7,13 @@ import { Problem } from './problem.ts'
 
 export type Audience = 'anybody' | 'clients' | 'operators' | 'members'
 
+/** Node 22.18 calls a resumed session authorized, though it began without a certificate. */
+const isCertified = (socket: TLSSocket): boolean => socket.authorized && socket.getPeerX509Certificate() !== undefined
+
 /** @throws Problem unless the request comes from one of `audience` */
 export function admit({ headers, socket }: IncomingMessage, audience: Audience, settings: ServerSettings): void {
   const { secret, insecure } = settings
-  if (audience === 'members' && settings.tls && !(socket as TLSSocket).authorized)
+  if (audience === 'members' && settings.tls && !isCertified(socket as TLSSocket))
     throw new Problem('forbidden', 'A member needs a certificate of the cluster’s authority.')
   if (secret === undefined) {
     // Any web page can make its visitor's browser post to loopback, or point a name of its own there.
