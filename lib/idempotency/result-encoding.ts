@@ -1,4 +1,4 @@
-import { isMap, isNativeError, isSet } from 'node:util/types'
+import { isMap, isNativeError, isSet, isUint8Array } from 'node:util/types'
 import { isPlain, readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { isPromise } from '../events.ts'
@@ -32,9 +32,9 @@ async function encode(value: unknown, codec: Codec): Promise<Uint8Array> {
   try {
     if (isPromise(value)) throw new Error('Await it.')
     const encoded = codec.encode(value)
-    const bytes: unknown = encoded instanceof Uint8Array ? encoded : await encoded
+    const bytes: unknown = isUint8Array(encoded) ? encoded : await encoded
     // A copy, before anything else runs: a codec may use its buffer again for the next result.
-    if (bytes instanceof Uint8Array) return new Uint8Array(bytes)
+    if (isUint8Array(bytes)) return new Uint8Array(bytes)
   } catch (cause) {
     throw new AlonceError('RESULT_NOT_SERIALIZABLE', `The codec "${codec.id}" can't encode the result.`, { cause })
   }
@@ -141,7 +141,7 @@ function recallUnstorable(result: StoredResult, key: string): AlonceError {
 }
 
 function bytesOf(result: StoredResult): Uint8Array {
-  if (result.body instanceof Uint8Array) return result.body
+  if (ArrayBuffer.isView(result.body)) return result.body
   throw new Error('The store left the result in its parts')
 }
 

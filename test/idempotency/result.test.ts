@@ -1,3 +1,4 @@
+import { runInNewContext } from 'node:vm'
 import { gzipSync } from 'node:zlib'
 import { describe, expect, test } from 'vitest'
 import {
@@ -141,4 +142,8 @@ test('an array that is indexed by an id is refused unread: its holes would block
   const byId: unknown[] = [{ toJSON: () => expect.unreachable() }]
   byId[100_000_000] = 'paid'
   await expect(storedValue({ byId }, jsonCodec, 1e6)).rejects.toMatchObject({ cause: expect.any(RangeError) })
+})
+
+test('bytes of another realm are stored: under jsdom, every Buffer is of one', async () => {
+  expect(await again(7, { ...jsonCodec, encode: () => runInNewContext('Uint8Array.of(55)') })).toBe(7)
 })

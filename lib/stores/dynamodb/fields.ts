@@ -56,7 +56,7 @@ export class Fields {
   }
 
   bytes(name: string): Uint8Array | undefined {
-    return this.#typed(name, 'B', (value): value is Uint8Array => value instanceof Uint8Array)
+    return this.#typed(name, 'B', (value): value is Uint8Array => ArrayBuffer.isView(value))
   }
 
   /** A list of texts. */

@@ -86,14 +86,14 @@ export class LargeValues {
   /** @throws AlonceError `RECORD_UNREADABLE` when a part is missing or damaged */
   async loadResult(key: RecordKey, result: StoredResult, call: Call): Promise<StoredResult> {
     const pointer = result.body
-    if (pointer instanceof Uint8Array) return result
+    if (ArrayBuffer.isView(pointer)) return result
     return { ...result, body: (await this.#read(key, prefixOf('result', pointer), { pointer, call })).bytes }
   }
 
   #storeResult<C extends OnceComplete | OnceSettle>(command: C, nowMs: number, call: Call): C | Promise<C> {
     const { key, owner, result, retainMs } = command
     const { body } = result
-    if (!(body instanceof Uint8Array) || this.#fitsHead(command, body)) return command
+    if (!ArrayBuffer.isView(body) || this.#fitsHead(command, body)) return command
     if (body.byteLength > MAX_RESULT_BYTES) throw tooLarge(key, body.byteLength)
     const pointer = pointerTo(owner, body)
     const storage = { key, prefix: prefixOf('result', pointer), purgeAtMs: nowMs + retainMs + DAY_MS, call }

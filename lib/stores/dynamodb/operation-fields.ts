@@ -32,11 +32,10 @@ export const resultFields = ({ form, codec, body, traceparent }: StoredResult): 
   rf: text(form),
   rc: text(codec),
   rw: text(traceparent),
-  rb: body instanceof Uint8Array ? { B: body } : undefined,
-  rp:
-    body instanceof Uint8Array
-      ? undefined
-      : { M: withoutUndefined({ o: text(body.owner), c: number(body.count), n: number(body.bytes), h: text(body.sha256) }) },
+  rb: ArrayBuffer.isView(body) ? { B: body } : undefined,
+  rp: ArrayBuffer.isView(body)
+    ? undefined
+    : { M: withoutUndefined({ o: text(body.owner), c: number(body.count), n: number(body.bytes), h: text(body.sha256) }) },
 })
 
 type ResultFields = { readonly [name in 'rf' | 'rc' | 'rw' | 'rb' | 'rp']: AttributeValue | undefined }

@@ -1,3 +1,4 @@
+import { isUint8Array } from 'node:util/types'
 import { AlonceError, isAlonceError } from '../../errors.ts'
 import { type AlonceRecord, type RecordKey, SCHEMA, type StoredResult } from '../../records/record.ts'
 import type { Row } from './rows.ts'
@@ -42,7 +43,7 @@ const otherSchema = (key: RecordKey, schema: unknown): AlonceError =>
   )
 
 const textOf = (body: StoredResult['body']): string => {
-  if (!(body instanceof Uint8Array)) throw new TypeError('A result lies beside its record only on DynamoDB.')
+  if (!isUint8Array(body)) throw new TypeError('A result lies beside its record only on DynamoDB.')
   return Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString('base64')
 }
 

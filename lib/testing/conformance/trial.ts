@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { isUint8Array } from 'node:util/types'
 import type { Command, LockAcquire, OnceBegin, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
 import { lockKey } from '../../records/key.ts'
 import type { AlonceRecord, Fence, OnceRecord, RecordKey, StoredResult } from '../../records/record.ts'
@@ -171,6 +172,6 @@ export const resultOf = (text: string): StoredResult => ({
 
 /** The bytes of a result, for comparison: stores may give any view on them. */
 export function bytesOf(result: StoredResult | undefined): Uint8Array {
-  assert(result?.body instanceof Uint8Array, 'a replay carries the bytes of the result, not a pointer to them')
+  assert(isUint8Array(result?.body), 'a replay carries the bytes of the result, not a pointer to them')
   return new Uint8Array(result.body)
 }
