@@ -33,11 +33,18 @@ export function faultyStore(inner: Store, options: FaultyStoreOptions = {}): Fau
     const isOver = (): boolean => given.timeoutMs !== undefined && runtime.clock.monotonic() - since >= given.timeoutMs
     let maybeApplied = given.resent ?? false
     let cause: unknown
+    // A store that does not know the time yet would take the request for as old as can be. Only a copy may be that.
+    let isUndated = !maybeApplied && !Number.isFinite(firstSentAtMs)
+    const arrive = (resent: boolean): Promise<T> => {
+      const sending = isUndated ? { resent } : { resent, firstSentAtMs }
+      isUndated = false
+      return send(sending)
+    }
     for (let attempt = 1; attempt <= attempts && !isOver(); attempt++) {
       const resent = maybeApplied
       try {
         given.onRequest?.()
-        return await wire.through(type, () => send({ resent, firstSentAtMs }))
+        return await wire.through(type, () => arrive(resent))
       } catch (error) {
         if (error instanceof AlonceError) throw error
         cause = error
@@ -48,26 +55,8 @@ export function faultyStore(inner: Store, options: FaultyStoreOptions = {}): Fau
     throw unavailable({ cause, maybeApplied })
   }
 
-  /** A request that a test holds on the wire has no answer within the time of the call; it may still arrive. */
-  function withinTime<T>(given: SendOptions, work: Promise<T>): Promise<T> {
-    const { timeoutMs } = given
-    if (timeoutMs === undefined) return work
-    const since = runtime.clock.monotonic()
-    return new Promise((resolve, reject) => {
-      let cancel = (): void => undefined
-      const look = (): void => {
-        // A frozen process finds its timers due when it thaws, though for it no time has passed.
-        const leftMs = since + timeoutMs - runtime.clock.monotonic()
-        if (leftMs <= 0) reject(unavailable({ maybeApplied: true }))
-        else cancel = runtime.timer.after(leftMs, look)
-      }
-      look()
-      work.then(resolve, reject).finally(() => cancel())
-    })
-  }
-
   const through = <T>(type: RequestType, given: SendOptions, send: (options: SendOptions) => Promise<T>): Promise<T> =>
-    withinTime(given, persist(type, given, send))
+    withinTime(runtime, given, persist(type, given, send))
 
   return {
     name: inner.name,
@@ -87,6 +76,23 @@ export function faultyStore(inner: Store, options: FaultyStoreOptions = {}): Fau
     execute: (command, given = {}) => through(command.type, given, (options) => inner.execute(command, options)),
     read: (key, given = {}) => through('read', given, () => inner.read(key)),
   }
+}
+
+/** A request that a test holds on the wire has no answer within the time of the call; it may still arrive. */
+function withinTime<T>(runtime: Runtime, { timeoutMs }: SendOptions, work: Promise<T>): Promise<T> {
+  if (timeoutMs === undefined) return work
+  const since = runtime.clock.monotonic()
+  return new Promise((resolve, reject) => {
+    let cancel = (): void => undefined
+    const look = (): void => {
+      // A frozen process finds its timers due when it thaws, though for it no time has passed.
+      const leftMs = since + timeoutMs - runtime.clock.monotonic()
+      if (leftMs <= 0) reject(unavailable({ maybeApplied: true }))
+      else cancel = runtime.timer.after(leftMs, look)
+    }
+    look()
+    work.then(resolve, reject).finally(() => cancel())
+  })
 }
 
 function transactionsOf({ transactions }: Store): Transactions {

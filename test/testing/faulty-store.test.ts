@@ -2,8 +2,10 @@ import { expect, test } from 'vitest'
 import type { SendOptions } from '../../lib/records/command.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
+import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import { type Fault, type FaultyStore, faultyStore } from '../../lib/testing/index.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
 const key = lockKey('resource')
@@ -118,4 +120,13 @@ test('the caller’s own words about a re-sent command reach the store', async (
   const { world, store, arrivals } = open()
   await world.run(store.execute(release('A'), { resent: true, firstSentAtMs: 1 }))
   expect(arrivals).toEqual([true])
+})
+
+test('around a store that does not know the time yet, its first request is no late one', async () => {
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  const connect = () => faultyStore(rowStore(rows, { runtime: world.client() }))
+  await world.run(connect().execute(acquire('dead')))
+  await world.advance(60_000)
+  expect(await world.run(connect().execute(acquire('next')))).toMatchObject({ outcome: 'acquired' })
 })
