@@ -31,6 +31,12 @@ test('the example with curl takes a lock, and gives it back', async () => {
   expect(await outputOf(exampleIn('sh'), 'sh')).toMatch(/^Work here.*\n.*"released"/)
 })
 
+test('it ends with the status of its work, whatever becomes of the release', async () => {
+  const failing = exampleIn('sh').replace(/echo 'Work.*/, '(exit 3)')
+  await expect(outputOf(failing, 'sh')).rejects.toMatchObject({ code: 3, stdout: expect.stringContaining('"released"') })
+  expect(await outputOf(`set -e\n${exampleIn('sh').replace('/release', '/nowhere')}`, 'sh')).toMatch(/^Work here/)
+})
+
 function passOn(asked: IncomingMessage, response: ServerResponse, address: string): void {
   const { method, headers, url } = asked
   asked.pipe(

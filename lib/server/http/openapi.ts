@@ -70,7 +70,9 @@ function pathsOf({ path, states, actions, parameters: meanings }: Resource): (re
 }
 
 function postOf(operationId: string, { summary, fields, statuses }: Action): object {
-  const properties = Object.fromEntries(fields.map((name) => [name, FIELDS[name]]))
+  const properties = Object.fromEntries(
+    fields.map((name) => [name, { ...FIELDS[name], ...(FIELDS[name].type === 'integer' && { format: 'int64' }) }]),
+  )
   const required = fields.filter((name) => REQUIRED.includes(name))
   const requestBody = { required: true, content: json({ type: 'object', required, properties, additionalProperties: false }) }
   return { operationId, summary, requestBody, responses: responsesOf([...statuses, ...EVERYWHERE]) }

@@ -37,9 +37,9 @@ export class RecordsWithin implements Within {
     if (found?.kind !== 'once' || found.status !== 'completed' || found.owner !== owner) return this.#lost(key)
     // The caller repeats a transaction because the answer to its COMMIT was lost, and it was committed.
     const message =
-      'The operation was completed by an earlier transaction. This one is rolled back, so that nothing happens twice.'
+      'The operation was completed before, by an earlier transaction or in this one. This one is rolled back, so that nothing happens twice.'
     await this.#spoil(message)
-    throw new AlonceError('LEASE_ENDED', `${message} Call again under the same key to get the result.`, { key })
+    throw new AlonceError('LEASE_ENDED', `${message} Complete it once, and call again under the same key.`, { key })
   }
 
   async guard(
