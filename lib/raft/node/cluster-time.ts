@@ -11,8 +11,11 @@ export interface ToldTime {
 
 type TimeSettings = Pick<NodeSettings, 'maxTimeStepMs' | 'clockDrift'>
 
+/** Less may be rounding, or a pause between the readings of the two clocks. */
+const MIN_SUSPENSION_MS = 20
+
 /**
- * The time by which leases expire. The leader stamps each batch with it. Wall clocks play no part.
+ * The time by which leases expire. The leader stamps each batch with it. Wall clocks do not move it.
  *
  * Two stamps are never further apart than the real time between them, so no lease ends before its holder expects it. To achieve this,
  * every member continues from the latest stamp that it has applied, a little slower than its own monotonic clock, which may be fast.
@@ -26,6 +29,9 @@ export class ClusterTime {
   readonly #settings: TimeSettings
   #timeMs = 0
   #lastReading: number
+  #lastWall = Number.POSITIVE_INFINITY
+  /** What only the wall clock has counted. If that was merely set, it costs a stamp. */
+  #suspendedMs = 0
   /** For each stamp of this term that is not applied yet: how far it was ahead of `#fastestMs`. */
   readonly #pending = new Map<LogIndex, number>()
   /** The same for the last one that is. */
@@ -58,17 +64,20 @@ export class ClusterTime {
 
   /** No member's time runs faster than this, even if its clock is fast and this one's slow. */
   get #fastestMs(): number {
-    return this.#lastReading * (1 + this.#settings.clockDrift)
+    return (this.#lastReading + this.#suspendedMs) * (1 + this.#settings.clockDrift)
   }
 
   /**
    * `now` is a reading of the monotonic clock. The time advances by at most `maxTimeStepMs`: after a pause of this process, holders on
    * the same machine may have been stopped too, and can still renew their leases. Returns the length of such a pause, or 0.
    */
-  observe(now: number): number {
+  observe(now: number, wall: number = now): number {
     const { maxTimeStepMs, clockDrift } = this.#settings
     const stepMs = Math.max(0, now - this.#lastReading)
     this.#timeMs += Math.min(stepMs * (1 - clockDrift), maxTimeStepMs)
+    const uncountedMs = wall - this.#lastWall - stepMs
+    if (uncountedMs >= MIN_SUSPENSION_MS) this.#suspendedMs += uncountedMs
+    this.#lastWall = wall
     this.#lastReading = now
     return stepMs > maxTimeStepMs ? stepMs : 0
   }

@@ -254,7 +254,8 @@ export class RaftNode {
   }
 
   #readClock(): void {
-    const pausedMs = this.#time.observe(this.#options.clock.monotonic())
+    const { clock } = this.#options
+    const pausedMs = this.#time.observe(clock.monotonic(), clock.wall?.())
     if (pausedMs > 0) this.#observer.paused?.(pausedMs)
   }
 

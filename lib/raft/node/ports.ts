@@ -69,9 +69,11 @@ export interface Loop {
   every(ms: number, work: () => void): () => void
 }
 
-/** Milliseconds since an arbitrary moment; never decreasing. Wall clocks are not used. */
 export interface MonotonicClock {
+  /** Milliseconds since an arbitrary moment; never decreasing. */
   monotonic(): number
+  /** Only to notice that the machine was suspended, which the other does not count. */
+  wall?(): number
 }
 
 export interface RandomSource {

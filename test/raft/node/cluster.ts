@@ -27,6 +27,9 @@ interface Member {
   pausedUntil: number
   diskMs: number
   clockRate: number
+  /** What its monotonic clock has not counted. */
+  suspendedMs: number
+  wallAheadMs: number
   readonly observer: NodeObserver
 }
 
@@ -89,6 +92,8 @@ export class Cluster {
       pausedUntil: 0,
       diskMs: DISK_MS,
       clockRate: 1,
+      suspendedMs: 0,
+      wallAheadMs: 0,
       observer: {
         applied: ({ index }) => this.journal.push(`${id} applies ${index}`),
         paused: () => this.journal.push(`${id} was paused`),
@@ -108,7 +113,10 @@ export class Cluster {
       version,
       network: { send: (message) => this.#send(member, message) },
       loop: { soon: (work) => this.#later(member, 0, work), every: (ms, work) => this.#every(member, ms, work) },
-      clock: { monotonic: () => (this.scheduler.now - origin) * member.clockRate },
+      clock: {
+        monotonic: () => (this.scheduler.now - origin - member.suspendedMs) * member.clockRate,
+        wall: () => this.scheduler.now + member.wallAheadMs,
+      },
       // Member 1 starts an election first, then 2, and so on.
       random: { fraction: () => (id - 1) / 10 },
       tickMs: TICK_MS,

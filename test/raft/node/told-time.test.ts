@@ -43,6 +43,24 @@ describe('the time that is told', () => {
     expect(await marginAfter(cluster, lead)).toBeGreaterThanOrEqual(0)
   })
 
+  test('R5 so does that of a leader whose machine was suspended, while nobody could be elected', async () => {
+    const { cluster, lead, followers } = await threeMembers()
+    cluster.isolate(followers[1] as number, followers)
+    cluster.pause(lead, 4000)
+    cluster.member(lead).suspendedMs = 4000
+    await cluster.run(4010)
+    cluster.heal()
+    expect(await marginAfter(cluster, lead)).toBeGreaterThanOrEqual(0)
+  })
+
+  test.each([3_600_000, -3_600_000])('R5 a wall clock that is set by %i ms changes nothing of it', async (ms) => {
+    const { cluster, lead } = await threeMembers()
+    const before = await stampOf(cluster, lead)
+    cluster.member(lead).wallAheadMs = ms
+    const { earliest, latest } = (await timeOf(cluster, lead)) as ToldTime
+    for (const told of [earliest, latest]) expect(told).toBeCloseTo(before, -2)
+  })
+
   test('R5 that of a restarted leader holds for a successor that has run all the time', async () => {
     const { cluster, lead } = await threeMembers()
     await cluster.run(3000)
