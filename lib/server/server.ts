@@ -56,6 +56,7 @@ class Server implements Site, Surroundings {
   #waitingFor = 'The server is starting.'
   #folder: OpenFolder | undefined
   #desk: Desk | undefined
+  #handOvers = 0
   #stopping: Promise<void> | undefined
 
   constructor(settings: ServerSettings, report: Report, certificates: Certificates | undefined) {
@@ -93,7 +94,7 @@ class Server implements Site, Surroundings {
         this.lack = shortage && { shortage, neededBytes }
       },
       snapshotDamaged: () => {
-        const message = `The snapshot in ${this.settings.data} is damaged. The member goes on, and writes a new one from its memory. Take a backup before you stop it, and replace its disk.`
+        const message = `The snapshot in ${this.settings.data} is damaged. The member goes on, and writes a new one from its memory after the cluster’s next write. Do not stop it before you have a backup. Then replace its disk.`
         this.#report({ event: 'disk-damaged', message })
       },
       callbackFailed: (error) => this.onError(error),
@@ -136,7 +137,7 @@ class Server implements Site, Surroundings {
     const { certificates } = this
     if (certificates && (await certificates.refresh(systemClock.wall()))) this.#listener.useCertificate(certificates.current.pem)
     const hasEnded = certificates !== undefined && certificates.current.endsAtMs < systemClock.wall()
-    if (hasEnded && this.#folder) await handOverToReachable(this.#folder.node, this.transport)
+    if (hasEnded && this.#folder) await handOverToReachable(this.#folder.node, this.transport, this.#handOvers++)
   }
 
   #stop(failure?: AlonceError): Promise<void> {

@@ -23,7 +23,7 @@ test('status and doctor fail if the members reach their leader, and this machine
   await expect.poll(() => run('status', b.address, removed)).toMatchObject({ status: 0 })
 
   network.refuseNew()
-  const failed = { status: 1, out: expect.stringContaining('not from this machine') }
+  const failed = { status: 1, out: expect.stringContaining('gave this machine no status') }
   await expect.poll(() => run('status', address, b.address)).toMatchObject(failed)
   await expect.poll(() => run('doctor', b.address)).toMatchObject(failed)
 })

@@ -7,14 +7,16 @@ import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { lockKey } from '../../lib/records/key.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
+import { systemClock } from '../../lib/runtime.ts'
 import { Certificates, readCertificate } from '../../lib/server/certificates.ts'
 import { admit } from '../../lib/server/http/access.ts'
 import { raftStore } from '../../lib/server/index.ts'
 import { Forwarder } from '../../lib/server/peers/forwarder.ts'
 import { askHello } from '../../lib/server/peers/hello.ts'
+import { handOverToReachable } from '../../lib/server/peers/succession.ts'
 import { endpointAt } from '../../lib/stores/raft/endpoint.ts'
 import { NO_BODY } from '../../lib/stores/raft/protocol.ts'
 import { openStore } from '../../lib/stores/url.ts'
@@ -153,6 +155,24 @@ test('a leader whose certificate has ended hands over to the member that clients
   await using store = await openStore(sound.url, { requestTimeoutMs: 60_000 })
   expect(await pay(store, 'paid')).toBe('paid')
 })
+
+test.each([
+  [2000, []],
+  [DAY_MS / 2, [2, 3]],
+])(
+  'but only if that one’s lasts, or connected clients would be shut out too; and not always to one, which may be slow: %i ms',
+  async (leftMs, tried) => {
+    const { files } = await authority(5)
+    const [{ pem: tls, endsAtMs }, { address }] = [await readCertificate(files), await embedded({ tls: files })]
+    using _ = vi.spyOn(systemClock, 'wall').mockReturnValue(endsAtMs - leftMs)
+    const [voters, transferLeadership] = [[1, 2, 3], vi.fn()]
+    const group = { members: voters.map((id) => ({ id, address })) }
+    const node = { id: 1, group, status: () => ({ role: 'leader', configuration: { voters } }), transferLeadership }
+    const transport = { outgoing: { get: () => ({ answers: true }) }, endpointAt: () => endpointAt(address, { tls }) }
+    for (const turn of [0, 1]) await handOverToReachable(node as never, transport as never, turn)
+    expect(transferLeadership.mock.calls.flat()).toEqual(tried)
+  },
+)
 
 test('a resumed session without a certificate is no member’s, though Node 22.18 calls it authorized', () => {
   const request = { headers: {}, socket: { authorized: true, getPeerX509Certificate: () => undefined } }

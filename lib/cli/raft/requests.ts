@@ -85,7 +85,7 @@ export async function refusalAmong(endpoints: readonly Endpoint[], found: Found)
       (error) => {
         if (isAlonceError(error, 'STORE_DENIED') || BAD_CERTIFICATE.test(error.cause?.code)) return error.message
         if (!error.cause || !heard.some(({ address }) => address === endpoint.address)) return undefined
-        return `${endpoint.name} is reached from its cluster, but not from this machine: while it leads, no call from here works. Check the firewall.`
+        return `${endpoint.name} answers its cluster, but gave this machine no status. Check that this machine reaches it, and that it reaches the other members.`
       },
     )
   const others = [...endpoints, ...leaders].filter((endpoint) => endpoint !== found.endpoint)

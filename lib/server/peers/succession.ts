@@ -1,6 +1,7 @@
+import { checkServerIdentity } from 'node:tls'
 import { type MemberId, NONE } from '../../raft/core/entry.ts'
 import type { RaftNode } from '../../raft/node/node.ts'
-import { sleep, type Timer } from '../../runtime.ts'
+import { sleep, systemClock, type Timer } from '../../runtime.ts'
 import { knock } from './survey.ts'
 import type { Transport } from './transport.ts'
 
@@ -9,6 +10,7 @@ const TURN_MS = 15
 const TURNS = 8
 const TIE_LOOKS = 16
 const HAND_OVER_STEPS = 100
+const MIN_CERTIFICATE_MS = 3_600_000
 
 /**
  * The leader's process has ended, so nobody has to wait for a timeout. The survivors stand in turns, or they would split the vote; the
@@ -47,13 +49,22 @@ export async function handOver(node: RaftNode, timer: Timer): Promise<void> {
   }
 }
 
-/** For a member that clients can't connect to any more. Where all certificates have ended, it leads on for those that are connected. */
-export async function handOverToReachable(node: RaftNode, transport: Transport): Promise<void> {
+/**
+ * For a member that clients can't connect to any more. Each `turn` tries another voter: one may be too slow to take over. Where all
+ * certificates end together, it leads on for the clients that are connected.
+ */
+export async function handOverToReachable(node: RaftNode, transport: Transport, turn: number): Promise<void> {
   const { role, term, configuration } = node.status()
-  if (role !== 'leader') return
-  for (const { id, address } of node.group.members) {
-    if (id === node.id || !configuration.voters.includes(id) || !transport.outgoing.get(id)?.answers) continue
-    const isReady = (await knock(transport.endpointAt(address), '/health/ready')) === 200
-    if (isReady && node.status().term === term) return node.transferLeadership(id)
-  }
+  const others = node.group.members.filter(
+    ({ id }) => id !== node.id && configuration.voters.includes(id) && transport.outgoing.get(id)?.answers,
+  )
+  const next = others[turn % others.length]
+  if (role !== 'leader' || !next) return
+  const status = await knock(transport.endpointAt(next.address), '/health/ready', { checkServerIdentity: checkLasting })
+  if (status === 200 && node.status().term === term) node.transferLeadership(next.id)
 }
+
+const checkLasting: typeof checkServerIdentity = (host, certificate) =>
+  Date.parse(certificate.valid_to) - systemClock.wall() < MIN_CERTIFICATE_MS
+    ? new Error('It ends soon')
+    : checkServerIdentity(host, certificate)
