@@ -24,9 +24,11 @@ import { type Codec, jsonCodec } from './result-encoding.ts'
 
 export type ErrorPolicy = 'retry' | 'store' | 'hold'
 
-/** How an operation is made idempotent. `A` is what the key, scope and fingerprint are computed from: the arguments. `R` is the result. */
 // biome-ignore lint/suspicious/noExplicitAny: where the result's type is not known, `unknown` would refuse `result.ok`.
-export interface IdempotencyOptions<A extends readonly unknown[] = readonly unknown[], R = any> {
+export type Unchecked = any
+
+/** How an operation is made idempotent. `A` is what the key, scope and fingerprint are computed from: the arguments. `R` is the result. */
+export interface IdempotencyOptions<A extends readonly unknown[] = readonly unknown[], R = Unchecked> {
   readonly store: Store
   /** Names the operation, for good: two operations never share a record. At most 128 characters. */
   readonly operation: string
@@ -90,7 +92,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    * failure is no outcome either (an error, or a result that `storeWhen` refuses), unless `onError` says that it is one. A function
    * there is asked about errors only.
    */
-  readonly onCrash?: 'retry' | 'hold' | { readonly reconcile: Reconcile } | undefined
+  readonly onCrash?: 'retry' | 'hold' | { readonly reconcile: Reconcile<R> } | undefined
   /**
    * Availability instead of consistency, for throttling, time-outs and 5xx at begin only. A caller that already knows of
    * a running attempt is rejected in any case. Default: `reject`.
@@ -347,7 +349,8 @@ function tracing(given: (() => string | undefined) | undefined): Plan['tracepare
   }
 }
 
-export type Reconcile = (crashed: CrashedAttempt) => ReconcileDecision | Promise<ReconcileDecision>
+/** `R` is the result of the operation's function. */
+export type Reconcile<R = Unchecked> = (crashed: CrashedAttempt) => ReconcileDecision<R> | Promise<ReconcileDecision<R>>
 
 /**
  * - `retry`: it has done nothing that a new attempt would do twice: the function runs;
@@ -355,7 +358,25 @@ export type Reconcile = (crashed: CrashedAttempt) => ReconcileDecision | Promise
  * - `{ error }`: it has failed for good, and this is what callers get thrown;
  * - `hold`: it is not known yet. The caller gets `IN_PROGRESS`, and the next call asks again.
  */
-export type ReconcileDecision = 'retry' | 'hold' | { readonly result: unknown } | { readonly error: unknown }
+export type ReconcileDecision<R = Unchecked> =
+  | 'retry'
+  | 'hold'
+  | { readonly result: Found<R> | PromiseLike<Found<R>> }
+  | { readonly error: unknown }
+
+/** A function that only throws, as in a test, has no result to go by. */
+type Found<R> = R | ([R] extends [never] ? unknown : Widened<R>)
+
+/** The compiler reads `reconcile` before it knows the result's type, and takes `'paid'` there for any text. */
+type Widened<R> = R extends string
+  ? string
+  : R extends number
+    ? number
+    : R extends boolean
+      ? boolean
+      : R extends readonly (infer Item)[]
+        ? readonly Widened<Item>[]
+        : { [name in keyof R]: Widened<R[name]> }
 
 /** An attempt whose lease has ended without an outcome. What it has done is to be found out. */
 export interface CrashedAttempt {

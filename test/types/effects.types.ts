@@ -1,7 +1,7 @@
 // Compiled, never run: a lock's part in writes of the caller's own, as lib-dynamodb takes them.
 import { PutCommand, TransactWriteCommand, UpdateCommand, type UpdateCommandInput } from '@aws-sdk/lib-dynamodb'
 import type { Lock } from 'alonce'
-import { makeIdempotent, type Store } from 'alonce'
+import { makeIdempotent, type Reconcile, type Store, withIdempotency } from 'alonce'
 import { jmespath } from 'alonce/jmespath'
 
 declare const lock: Lock
@@ -33,3 +33,31 @@ export const byExpression = makeIdempotent(async (_event: { body: string }) => 1
 export const m1 = lock.fenced({ Item: { id: 'a' } })
 // @ts-expect-error an expression is a text
 export const m2 = jmespath(5)
+
+// What reconcile has found is what callers get, so it has the function's type.
+declare const pay: (id: string) => Promise<{ state: 'paid' | 'declined' }>
+declare const lookUp: (key: string) => Promise<{ state: 'paid' } | undefined>
+declare const shared: Reconcile
+const paying = { store, operation: 'pay', key: () => 'p1' }
+
+makeIdempotent(pay, { ...paying, onCrash: { reconcile: shared } })
+makeIdempotent(pay, { ...paying, onCrash: { reconcile: async ({ ageMs }) => (ageMs ? { result: { state: 'paid' } } : 'hold') } })
+makeIdempotent(pay, { ...paying, onCrash: { reconcile: ({ key }) => ({ result: pay(key) }) } })
+makeIdempotent(async () => undefined, { ...paying, onCrash: { reconcile: () => ({ result: undefined }) } })
+// @ts-expect-error the provider's own form
+makeIdempotent(pay, { ...paying, onCrash: { reconcile: () => ({ result: { status: 'succeeded' } }) } })
+// @ts-expect-error a look-up that has found nothing would end the operation
+makeIdempotent(pay, { ...paying, onCrash: { reconcile: async ({ key }) => ({ result: await lookUp(key) }) } })
+
+export const generic = <R>(run: () => R, reconcile: Reconcile<Awaited<R>>) =>
+  makeIdempotent(run, { ...paying, onCrash: { reconcile } })
+
+void withIdempotency(
+  { ...paying, onCrash: { reconcile: async ({ ageMs }) => (ageMs ? { result: { state: 'paid' } } : 'hold') } },
+  (operation) => pay(operation.downstreamKey('pay')),
+).then(({ state }) => state)
+void withIdempotency(
+  // @ts-expect-error the same here
+  { ...paying, onCrash: { reconcile: async ({ key }) => ({ result: await lookUp(key) }) } },
+  (operation) => pay(operation.downstreamKey('pay')),
+)

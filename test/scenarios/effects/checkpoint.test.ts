@@ -443,11 +443,13 @@ describe.each(backends)('recovery points on $name', (backend) => {
     const s = await stage(backend)
     const [a, rest] = [s.actor(), work()]
     const onCrash = { reconcile: ({ checkpoints }: CrashedAttempt) => ({ result: Object.keys(checkpoints) }) }
-    void outcome(withIdempotency({ ...options(a), onCrash }, ({ checkpoint }) => checkpoint('charge', () => 1n).then(rest.run)))
+    void outcome(
+      withIdempotency<unknown>({ ...options(a), onCrash }, ({ checkpoint }) => checkpoint('charge', () => 1n).then(rest.run)),
+    )
     await s.world.run(rest.begun)
     a.client.kill()
     await s.world.advance(LEASE + GRACE)
-    expect(await s.world.run(withIdempotency({ ...options(s.actor()), onCrash }, () => []))).toEqual(['charge'])
+    expect(await s.world.run(withIdempotency<unknown>({ ...options(s.actor()), onCrash }, () => []))).toEqual(['charge'])
   })
 
   // It is sent after the step, in the background, and before the record is given back.
@@ -460,7 +462,7 @@ describe.each(backends)('recovery points on $name', (backend) => {
     let sendings = 0
     const execute: Store['execute'] = (command, given) =>
       command.type === 'once.checkpoint' && ++sendings <= refusals
-        ? Promise.reject(new Error('as told'))
+        ? Promise.reject(new AlonceError('RECORD_UNREADABLE', 'as told'))
         : a.store.execute(command, given)
     await failing(s, { ...a, store: { ...a.store, execute } }, ({ checkpoint }) => checkpoint('charge', () => 'charged'))
     expect(a.client.pendingTimers).toBe(0)

@@ -166,9 +166,11 @@ describe.each(backends)('a failure that comes before any timer, on $name', (back
   })
 })
 
+const denied = () => Promise.reject(new AlonceError('STORE_DENIED', ''))
+
 test('I40 a step that the store has missed beside a refused transaction keeps the hold', async () => {
   const a = (await stage(backends[0] as Backend)).actor()
-  const transactions = { transact: () => sleep(a.client.timer, 15_000).then(reset) }
+  const transactions = { transact: () => sleep(a.client.timer, 15_000).then(denied) }
   const execute: Store['execute'] = (command, given) =>
     command.type === 'once.checkpoint' ? Promise.reject(new AlonceError('STORE_DENIED', '')) : a.store.execute(command, given)
   const options = { ...base(a), key: 'p1', store: { ...a.store, execute, transactions } as unknown as Store, leaseMs: 60_000 }
@@ -181,7 +183,7 @@ test('I40 a step that the store has missed beside a refused transaction keeps th
 
 test('I40 nor is that step taken again within its attempt', async () => {
   const a = (await stage(backends[0] as Backend)).actor()
-  const transactions = { transact: () => sleep(a.client.timer, 15_000).then(reset) }
+  const transactions = { transact: () => sleep(a.client.timer, 15_000).then(denied) }
   const execute: Store['execute'] = (command, given) =>
     command.type === 'once.checkpoint' ? Promise.reject(new AlonceError('STORE_DENIED', '')) : a.store.execute(command, given)
   const options = { ...base(a), key: 'p1', store: { ...a.store, execute, transactions } as unknown as Store, leaseMs: 60_000 }
