@@ -164,9 +164,11 @@ async function send(call: Call, { timing, sentAt, isRefused, admitAnew }: Sendin
     // The attempt is ours, but its checkpoints can't be read.
     if (decided?.outcome === 'started')
       await giveBack(call, { owner, unanswered: decided.crashed !== undefined, pending: isPending })
-    if (isClosed || decided !== undefined || !isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
-    if (error.maybeApplied !== false) await giveBack(call, { owner, unanswered: true })
-    if (isRefused || error.key || limit.isOver(readClock(store.runtime.clock))) throw error
+    if (isClosed || decided !== undefined) throw error
+    const isUnavailable = isAlonceError(error, 'STORE_UNAVAILABLE')
+    // A wrapper's own error may follow a write, and may be a denial.
+    if (isUnavailable ? error.maybeApplied !== false : !isAlonceError(error)) await giveBack(call, { owner, unanswered: true })
+    if (!isUnavailable || isRefused || error.key || limit.isOver(readClock(store.runtime.clock))) throw error
     return { kind: 'unavailable', error, timing }
   }
 }

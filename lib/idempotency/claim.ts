@@ -1,5 +1,5 @@
 import { hasRun, readable } from '../check.ts'
-import { type AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
+import { AlonceError, type ErrorCode, InvariantError, isAlonceError } from '../errors.ts'
 import { type AlonceEvent, emit, type OnceEventName } from '../events.ts'
 import { comesOfAbort } from '../lease/ended.ts'
 import type { TimeLimit } from '../lease/invocation.ts'
@@ -130,6 +130,12 @@ export class Claim {
   }
 }
 
+/** A wrapper's own error, as for its time-out, says nothing of the write. */
+const ofStore = (cause: unknown): unknown =>
+  isAlonceError(cause) || cause instanceof InvariantError
+    ? cause
+    : new AlonceError('STORE_UNAVAILABLE', 'The store has failed. Try again later.', { cause, maybeApplied: true })
+
 /** A write of the record's owner, sent again until there is an answer. */
 export class Delivery<R> {
   readonly #claim: Claim
@@ -206,7 +212,8 @@ export class Delivery<R> {
     const resent = this.#unanswered !== undefined
     try {
       return await this.#send({ resent, firstSentAtMs: this.#firstSentAtMs, sentAt, timeoutMs, ...this.#timing.options })
-    } catch (error) {
+    } catch (thrown) {
+      const error = ofStore(thrown)
       this.#failure = error
       if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied !== false) this.#unanswered = error
       throw error

@@ -530,8 +530,8 @@ const bugs = {
   'idempotency/begin.ts': [
     {
       name: 'a call that was refused runs unprotected in an outage',
-      find: 'if (isRefused || ',
-      replace: 'if (',
+      find: '|| isRefused ||',
+      replace: '||',
     },
     {
       name: 'a replay does not name the trace of its result',

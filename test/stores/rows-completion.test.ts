@@ -1,7 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { type Store, withIdempotency } from 'alonce'
 import { type Rows, rowStore, unanswered } from 'alonce/rows'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
+import type { Command } from '../../lib/records/command.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { transactionOpen } from '../../lib/stores/rows/rows.ts'
 import { outcome } from '../scenarios/idempotency/stage.ts'
@@ -121,4 +122,65 @@ test('I33 at the beginning such an error is no outage: it may be a denial', asyn
   const denial = new Error('access denied')
   const told = duplicate(new World(), () => Promise.reject(denial), { onStoreUnavailable: 'run-unprotected' })
   await expect(told).rejects.toBe(denial)
+})
+
+/** Behind a time-out of your own, which gives up on the first command of this type. */
+function impatient(world: World, type: Command['type'], isApplied: boolean): Store {
+  const store = rowStore(new MemoryRows(() => world.now), { runtime: world.client() })
+  const execute = store.execute.bind(store)
+  let sendings = 0
+  store.execute = async (command, sending) => {
+    if (command.type !== type || sendings++ > 0) return execute(command, sending)
+    if (isApplied) await execute(command, sending)
+    throw new Error('Timed out')
+  }
+  return store
+}
+
+test.each([false, true])('I40 a result is sent again after a wrapper’s own error (applied: %s)', async (isApplied) => {
+  const world = new World()
+  const given = options(impatient(world, 'once.complete', isApplied))
+  expect(await world.run(withIdempotency(given, () => 'charged'))).toBe('charged')
+  await world.advance(120_000)
+  expect(await world.run(withIdempotency(given, () => 'charged again'))).toBe('charged')
+})
+
+test('I40 such an error at the beginning leaves no hold on what has never run', async () => {
+  const world = new World()
+  const given = { ...options(impatient(world, 'once.begin', true)), onCrash: 'hold' } as const
+  await expect(world.run(withIdempotency(given, () => 'unprotected'))).rejects.toThrow('Timed out')
+  expect(await world.run(withIdempotency(given, () => 'charged'))).toBe('charged')
+})
+
+test('I26 a step that does not fit into its row does not run again, and costs the others nothing', async () => {
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  const maxBodyBytes = 500_000
+  const swap: Rows['swap'] = (key, version, next) =>
+    next.body.length > maxBodyBytes
+      ? Promise.reject(unanswered('rows', new Error('too long'), false))
+      : rows.swap(key, version, next)
+  const store = rowStore({ name: 'rows', maxBodyBytes, load: (key) => rows.load(key), swap }, { runtime: world.client() })
+  const buy = vi.fn(() => invoice)
+  const ship = () =>
+    withIdempotency(options(store), async (operation) => {
+      const labels = await Promise.all(
+        ['a', 'b', 'c'].map((name) =>
+          operation.checkpoint(name, buy).then(
+            () => 'label',
+            ({ code }) => code,
+          ),
+        ),
+      )
+      if (operation.attempt === 1) throw new Error('The mail was not sent')
+      return labels.sort()
+    })
+  await expect(world.run(ship())).rejects.toThrow('mail')
+  await world.advance(120_000)
+  expect(await world.run(ship())).toEqual(['RECORD_UNREADABLE', 'label', 'label'])
+  expect(buy).toHaveBeenCalledTimes(3)
+})
+
+test.each([65_535, Number.NaN])('rows of %d bytes are refused: no result would be stored', (maxBodyBytes) => {
+  expect(() => rowStore(Object.assign(new MemoryRows(Date.now), { maxBodyBytes }))).toThrow('"maxBodyBytes" must be')
 })

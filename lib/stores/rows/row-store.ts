@@ -1,5 +1,5 @@
 import { refuseUnknown } from '../../check.ts'
-import { isAlonceError } from '../../errors.ts'
+import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
 import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import type { ClockReading, Interval } from '../../records/time.ts'
@@ -81,6 +81,8 @@ class RowStore implements Store {
     const { runtime } = settings
     // Base64 makes four characters of three bytes.
     const maxResultBytes = Math.floor(((rows.maxBodyBytes ?? Number.POSITIVE_INFINITY) - MAX_HEAD_BYTES) * 0.75)
+    if (!(maxResultBytes > 0))
+      throw configInvalid('maxBodyBytes', `must be well above ${MAX_HEAD_BYTES}, or no result is stored.`)
     const clock = new ServerClock(runtime.clock, 1)
     this.name = rows.name
     this.capabilities = {
@@ -179,12 +181,24 @@ class RowStore implements Store {
       } catch (error) {
         known = afterFailure(known, command, call.isHeldBack ? undefined : error)
         failures++
-        if (joint?.replies.length === 0 && !call.isHeldBack) this.#steps.failed(call)
+        if (joint?.replies.length === 0 && !call.isHeldBack) this.#failedAlone(command, call, joint.record)
         // An error that would be final may be about another step.
         if (joint?.replies.length && !isAlonceError(error, 'STORE_UNAVAILABLE')) await call.retryAfter(0, error)
         else await this.#pause(call, error, failures)
       }
     }
+  }
+
+  /**
+   * Only after a try: the limit of a quorum is what a slow line carries, and a fast one takes more.
+   *
+   * @throws AlonceError `RESULT_TOO_LARGE` for a step that does not fit: a note is then stored in its place
+   */
+  #failedAlone(command: Command, call: RowsCall, record: AlonceRecord): void {
+    this.#steps.failed(call)
+    const { maxBodyBytes } = this.#connection.rows
+    if (command.type === 'once.checkpoint' && maxBodyBytes && Buffer.byteLength(rowOf(record).body) > maxBodyBytes)
+      throw new AlonceError('RESULT_TOO_LARGE', `The checkpoints may have ${maxBodyBytes} bytes together. Return references.`)
   }
 
   /** What to begin with: `undefined`: nothing, look first. */
