@@ -4,9 +4,12 @@ import { promisify } from 'node:util'
 import { describe, expect, test, vi } from 'vitest'
 import type { Command, SendOptions } from '../../lib/records/command.ts'
 import type { AlonceRecord } from '../../lib/records/record.ts'
+import { DAY_MS } from '../../lib/records/time.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
+import { type Row, type Rows, rowStore } from '../../lib/stores/rows/index.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import { type ConformanceOptions, type StoreUnderTest, storeConformance } from '../../lib/testing/index.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
 test('the suite runs under node:test as it does under vitest', { tags: 'slow' }, async () => {
@@ -78,6 +81,9 @@ const broken: readonly { readonly bug: string; readonly breaks: (inner: Store) =
     'ignores the case of keys': (key: string) => key.toLowerCase(),
     'ignores the accents of keys': (key: string) => key.normalize('NFD').replace(/\p{M}/gu, ''),
     'keeps keys in Latin-1': (key: string) => key.replace(/[^ -ÿ]/g, '?'),
+    'cuts the longest keys off': (key: string) => key.slice(0, 1024),
+    'normalises keys': (key: string) => key.normalize(),
+    'decodes keys as a URL': decodeURIComponent,
     'cuts keys off': (key: string) => key.slice(0, 255),
   }).map(([bug, changed]) => ({
     bug,
@@ -131,25 +137,51 @@ const bare = (inner: Store): Store => ({
 const renamed = <C extends Command>(command: C, options?: SendOptions): C =>
   command.type === 'lock.acquire' && options?.resent ? { ...command, owner: `${command.owner}-again` } : command
 
-test.each(broken)('negative control: a store that $bug does not pass', async ({ breaks }) => {
+/** The titles of the cases that fail. */
+async function failuresOf(open: (world: World) => StoreUnderTest): Promise<string[]> {
   const failures: string[] = []
   const bodies: [string, () => Promise<void>][] = []
   const it = (title: string, body: () => Promise<void>): unknown => bodies.push([title, body])
   const opened = async (): Promise<StoreUnderTest> => {
     const world = new World()
+    return { advance: (ms) => world.advance(ms), run: (work) => world.run(work), ...open(world) }
+  }
+  storeConformance('broken', opened, { describe: (_title, body) => body(), it, skip: { counters: 'it has no transactions' } })
+  for (const [title, body] of bodies) await body().catch(() => failures.push(title))
+  return failures
+}
+
+test.each(broken)('negative control: a store that $bug does not pass', async ({ breaks }) => {
+  const failures = await failuresOf((world) => {
     const inner = memoryStore({ runtime: world.client() })
+    return { connect: () => ({ store: breaks(inner) }), remove: async (key) => inner.delete(key) }
+  })
+  expect(failures).not.toEqual([])
+})
+
+type Purging = (next: Row, before: Row | undefined) => number | undefined
+
+const purgedAt =
+  (when: Purging) =>
+  (world: World): StoreUnderTest => {
+    const rows = new MemoryRows(() => world.now)
+    const swap: Rows['swap'] = (key, version, next) => rows.swap(key, version, { ...next, purgeAtMs: when(next, rows.peek(key)) })
     return {
-      connect: () => ({ store: breaks(inner) }),
-      advance: (ms) => world.advance(ms),
-      remove: async (key) => inner.delete(key),
-      run: (work) => world.run(work),
+      connect: () => ({ store: rowStore({ name: 'rows', load: (key) => rows.load(key), swap }, { runtime: world.client() }) }),
+      advance: (ms) => world.advance(ms).then(() => void rows.purge(1000)),
+      remove: async (key) => rows.delete(key),
     }
   }
-  storeConformance('broken', opened, {
-    describe: (_title, body) => body(),
-    it,
-    skip: { counters: 'it has no transactions' },
-  })
-  for (const [title, body] of bodies) await body().catch(() => failures.push(title))
-  expect(failures).not.toEqual([])
+
+test('rows that are purged when they are told to pass', async () => {
+  expect(await failuresOf(purgedAt((next) => next.purgeAtMs))).toEqual([])
+})
+
+test.each<[string, Purging]>([
+  ['skip a column that is undefined', (next, before) => next.purgeAtMs ?? before?.purgeAtMs],
+  ['set the time at the insert only', (next, before) => (before ?? next).purgeAtMs],
+  ['take never for 30 days', (next) => next.purgeAtMs ?? next.version + 30 * DAY_MS],
+  ['keep a result for a week at most', (next) => next.purgeAtMs && next.version + 7 * DAY_MS],
+])('negative control: rows that %s do not pass', async (_, when) => {
+  expect(await failuresOf(purgedAt(when))).not.toEqual([])
 })

@@ -30,10 +30,11 @@ export const lockCases: readonly Case[] = [
     },
   },
   {
-    title: 'names that differ only in case, in a sign beyond ASCII, or after a thousand bytes, are different locks',
+    title:
+      'names that differ only in case, in a sign beyond ASCII, in their escaping, or in the last of 1,024 bytes, are different locks',
     run: async (t) => {
-      for (const [index, last] of [...'aAä中文😀😁'].entries()) {
-        const key = `${t.lock.padEnd(1000, 'x')}${last}` as RecordKey
+      for (const [index, last] of [...'aAä中文😀😁/', '%2F', 'a\u0308'].entries()) {
+        const key = `${t.lock.padEnd(1025, 'x')}${last}` as RecordKey
         assert.equal((await t.send(t.acquire(`holder-${index}`, { key }))).outcome, 'acquired')
       }
     },

@@ -2,6 +2,7 @@ import { faultCases } from './faults.ts'
 import { leaseCases } from './leases.ts'
 import { lockCases } from './locks.ts'
 import { operationCases, operationDetailCases } from './operations.ts'
+import { purgingCases } from './purging.ts'
 import { queueCases } from './queues.ts'
 import { sharingCases } from './sharing.ts'
 import { transactionCases } from './transactions.ts'
@@ -14,6 +15,7 @@ const chapters: readonly { readonly title: string; readonly cases: readonly Case
   { title: 'operations', cases: operationCases },
   { title: 'what an operation keeps', cases: operationDetailCases },
   { title: 'when leases end', cases: leaseCases },
+  { title: 'when records are purged', cases: purgingCases },
   { title: 'transactions with items of the caller’s', cases: transactionCases },
   { title: 'lost answers, lost requests, late duplicates', cases: faultCases },
 ]

@@ -11,7 +11,7 @@ import { faultyStore, type Wire } from '../faulty-store.ts'
 export interface StoreUnderTest {
   /** The store as one more client sees it: a new object, for the same records. A case calls it up to four times. */
   connect(): Connection
-  /** Moves the store's time. Without it, name the reason in `skip.time`. */
+  /** Moves the store's time, by up to 100 days, and purges what is then due. Without it, name the reason in `skip.time`. */
   advance?(ms: number): Promise<void>
   /** Deletes a record, as a hand or a clean-up would. Without it, name the reason in `skip.removal`. */
   remove?(key: RecordKey): Promise<void>
