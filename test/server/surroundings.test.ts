@@ -1,4 +1,4 @@
-import { rmSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { leaderFirst, member, pay, statusOf, three } from './cluster.ts'
@@ -38,6 +38,16 @@ test('R10 the leader’s disk is full: it says where writes go, and catches up b
   rmSync(join(full.data, 'full'))
   await full.running.prints(/There is room in .* again/)
   await expect.poll(() => statusOf(full)).toMatchObject({ status: 'ready', records: 1 })
+})
+
+test('R16 a server that finds its snapshot damaged says so, and a new member gets all records', async () => {
+  const a = await member({ name: 'a' })
+  await pay(patientStore(a.address), 'first')
+  const file = join(a.data, readdirSync(a.data).find((name) => name.endsWith('state')) as string)
+  writeFileSync(file, readFileSync(file).reverse())
+  const b = await member({ name: 'b', flags: ['--join', a.address] })
+  await a.running.prints(/The snapshot in .* is damaged/)
+  await expect.poll(() => statusOf(b)).toMatchObject({ status: 'ready', records: 1 })
 })
 
 test('a disk that fails at the start is no wrong option: after status 2 the supervisor would not try again', async () => {

@@ -135,7 +135,7 @@ export class Host {
         soon: (work) => this.#later(turnMs + this.busyMs, work),
         every: (ms, work) => this.#every(ms, work),
       },
-      clock: { monotonic: () => (scheduler.now - this.#clockOrigin) * this.#clockRate },
+      clock: { wall: () => 0, monotonic: () => (scheduler.now - this.#clockOrigin) * this.#clockRate },
       random: this.#random,
       raft: { electionTicks, maxMessageBytes, maxInflightMessages, maxInflightBytes: 8000, maxApplyingBytes: 3000 },
       log: { segmentBytes: 8192, reserveBytes: 1024, sliceBytes },

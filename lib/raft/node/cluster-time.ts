@@ -11,6 +11,14 @@ export interface ToldTime {
 
 type TimeSettings = Pick<NodeSettings, 'maxTimeStepMs' | 'clockDrift'>
 
+interface Stamp {
+  /** How far it was ahead of `#fastestMs`. */
+  readonly offsetMs: number
+  readonly suspendedMs: number
+}
+
+const NO_STAMP: Stamp = { offsetMs: Number.POSITIVE_INFINITY, suspendedMs: 0 }
+
 /** Less may be rounding, or a pause between the readings of the two clocks. */
 const MIN_SUSPENSION_MS = 20
 
@@ -30,12 +38,12 @@ export class ClusterTime {
   #timeMs = 0
   #lastReading: number
   #lastWall = Number.POSITIVE_INFINITY
-  /** What only the wall clock has counted. If that was merely set, it costs a stamp. */
+  /** What only the wall clock has counted. It may merely have been set. */
   #suspendedMs = 0
-  /** For each stamp of this term that is not applied yet: how far it was ahead of `#fastestMs`. */
-  readonly #pending = new Map<LogIndex, number>()
-  /** The same for the last one that is. */
-  #offsetMs = Number.POSITIVE_INFINITY
+  /** The stamps of this term that are not applied yet. */
+  readonly #pending = new Map<LogIndex, Stamp>()
+  /** The last one that is. */
+  #last = NO_STAMP
 
   constructor(settings: TimeSettings, now: number) {
     this.#settings = settings
@@ -47,15 +55,16 @@ export class ClusterTime {
     return Math.floor(this.#timeMs)
   }
 
-  /** Undefined without a committed stamp of this term. */
+  /** Undefined without a committed stamp of this term, or since the wall clock has leapt: that must end no reader's lease. */
   get told(): ToldTime | undefined {
-    const latest = Math.ceil(this.#fastestMs + this.#offsetMs)
-    return Number.isFinite(latest) ? { earliest: this.ms, latest } : undefined
+    const latest = Math.ceil(this.#fastestMs + this.#last.offsetMs)
+    const hasLeapt = this.#suspendedMs - this.#last.suspendedMs > this.#settings.maxTimeStepMs
+    return Number.isFinite(latest) && !hasLeapt ? { earliest: this.ms, latest } : undefined
   }
 
   /** Whether it takes a new stamp to tell the time well: in a new term, after a pause, or after long without one. */
   get isVague(): boolean {
-    return this.#fastestMs + this.#offsetMs - this.#timeMs > this.#settings.maxTimeStepMs
+    return this.#fastestMs + this.#last.offsetMs - this.#timeMs > this.#settings.maxTimeStepMs
   }
 
   get hasPending(): boolean {
@@ -92,17 +101,17 @@ export class ClusterTime {
 
   /** The entry at `index` was just proposed with `ms`. */
   stamped(index: LogIndex): void {
-    this.#pending.set(index, this.#timeMs - this.#fastestMs)
+    this.#pending.set(index, { offsetMs: this.#timeMs - this.#fastestMs, suspendedMs: this.#suspendedMs })
   }
 
   committed(index: LogIndex): void {
-    this.#offsetMs = this.#pending.get(index) ?? this.#offsetMs
+    this.#last = this.#pending.get(index) ?? this.#last
     this.#pending.delete(index)
   }
 
   /** This member no longer leads: other entries may take the place of its own. */
   forgetStamps(): void {
     this.#pending.clear()
-    this.#offsetMs = Number.POSITIVE_INFINITY
+    this.#last = NO_STAMP
   }
 }

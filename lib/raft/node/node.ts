@@ -255,7 +255,7 @@ export class RaftNode {
 
   #readClock(): void {
     const { clock } = this.#options
-    const pausedMs = this.#time.observe(clock.monotonic(), clock.wall?.())
+    const pausedMs = this.#time.observe(clock.monotonic(), clock.wall())
     if (pausedMs > 0) this.#observer.paused?.(pausedMs)
   }
 

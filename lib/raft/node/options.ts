@@ -3,7 +3,7 @@ import type { RaftSettings } from '../core/options.ts'
 import type { GroupRecord } from '../group/record.ts'
 import type { Disk } from '../log/disk.ts'
 import type { LogOptions } from '../log/open.ts'
-import type { Loop, MonotonicClock, Network, NodeObserver, RandomSource, StateMachine } from './ports.ts'
+import type { Clocks, Loop, Network, NodeObserver, RandomSource, StateMachine } from './ports.ts'
 import { ROOM_DEFAULTS, type RoomSettings } from './room/settings.ts'
 import { FIRST_VERSION } from './versions.ts'
 
@@ -54,7 +54,7 @@ export interface NodeOptions extends Partial<NodeSettings> {
   readonly disk: Disk
   readonly network: Network
   readonly loop: Loop
-  readonly clock: MonotonicClock
+  readonly clock: Clocks
   readonly random: RandomSource
   readonly machine: StateMachine
   readonly observer?: NodeObserver | undefined

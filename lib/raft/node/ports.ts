@@ -72,8 +72,11 @@ export interface Loop {
 export interface MonotonicClock {
   /** Milliseconds since an arbitrary moment; never decreasing. */
   monotonic(): number
+}
+
+export interface Clocks extends MonotonicClock {
   /** Only to notice that the machine was suspended, which the other does not count. */
-  wall?(): number
+  wall(): number
 }
 
 export interface RandomSource {

@@ -55,7 +55,7 @@ export class Fleet {
       peers: { members, join, ask: (to, hello) => this.#ask(to, hello), listen: (listener) => Object.assign(own, { listener }) },
       network: { send: (message) => this.#send(own, message) },
       loop: this.#loop(own),
-      clock: { monotonic: () => this.#scheduler.now },
+      clock: { wall: () => 0, monotonic: () => this.#scheduler.now },
       random: this.#random,
       onWaiting: (sentence) => own.said.push(sentence),
       tickMs: 10,

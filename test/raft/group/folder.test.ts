@@ -21,7 +21,7 @@ const open = (disk: SimulatedDisk, options: Partial<MemberOptions> = {}): Promis
     machine: new NotedMachine(),
     network: { send: () => undefined },
     loop: { soon: () => undefined, every: () => () => undefined },
-    clock: { monotonic: () => 0 },
+    clock: { wall: () => 0, monotonic: () => 0 },
     log: { segmentBytes: 4096 },
     ...options,
   })

@@ -82,6 +82,19 @@ describe('the time that is told', () => {
     expect((await timeOf(cluster, 1))?.latest).toBeGreaterThan(stamp + 60_000)
   })
 
+  test('R5 none is told between a leap of the wall clock and the next stamp: readers would give up their leases', async () => {
+    const cluster = await Cluster.found(1)
+    const stamp = await stampOf(cluster, await cluster.leader())
+    cluster.member(1).disk.capacityBytes = 0
+    cluster.submit(1, new Uint8Array(100_000))
+    await cluster.run(200)
+    cluster.member(1).wallAheadMs = 120_000
+    expect(await timeOf(cluster, 1)).toBeUndefined()
+    cluster.member(1).disk.capacityBytes = Number.POSITIVE_INFINITY
+    await cluster.run(5000)
+    expect((await timeOf(cluster, 1))?.latest).toBeLessThan(stamp + 6000)
+  })
+
   test('R20 stamps are no further apart than the real time between them, though the clock is 0.1 % fast', async () => {
     const cluster = await Cluster.found(1)
     cluster.member(1).clockRate = 1.001
