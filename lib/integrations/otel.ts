@@ -63,7 +63,7 @@ function draw(tracer: Tracer, event: AlonceEvent, nowMs: number): void {
   const active = trace.getActiveSpan()
   if (event.durationMs === undefined && active?.isRecording()) {
     active.addEvent(`alonce.${event.event}`, attributes, nowMs)
-    return
+    if (!FAILED.test(event.event)) return
   }
   const span = tracer.startSpan(`alonce ${event.kind} ${event.event}`, {
     startTime: nowMs - (event.durationMs ?? 0),

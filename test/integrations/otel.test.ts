@@ -99,10 +99,12 @@ describe('spans', () => {
     } as const
     await inSpan('request', async () => onEvent(lost))
     onEvent(lost)
+    await inSpan('another', async () => onEvent({ ...lost, event: 'overdue' }))
+    expect(named('alonce lock overdue')).toEqual([])
     expect(named('request')[0]?.events).toMatchObject([
       { name: 'alonce.lost', attributes: { 'alonce.key': 'lock/a', 'alonce.reason': 'expired', 'error.type': 'LEASE_EXPIRED' } },
     ])
-    expect(named('alonce lock lost')).toMatchObject([{ duration: [0, 0], status: { code: SpanStatusCode.ERROR } }])
+    expect(named('alonce lock lost')).toMatchObject(Array(2).fill({ duration: [0, 0], status: { code: SpanStatusCode.ERROR } }))
   })
 
   test('what has failed has the status of an error, what was refused has not', () => {
