@@ -85,7 +85,7 @@ const RETRY: Intervention = {
     if (state === 'running') return STILL_RUNNING
     if (state === 'completed')
       return 'The operation is completed, and may have succeeded: see "alonce get". "alonce settle --again" replaces a stored error. To run it once more as a new one, use: alonce forget'
-    return 'Nothing holds the operation back: the next call runs it.'
+    return 'Nothing holds the operation back: the next call runs it, unless its fingerprint is another.'
   },
   commandOf: (decision) => ({ type: 'once.unhold', ...decision }),
 }

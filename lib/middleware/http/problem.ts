@@ -86,8 +86,7 @@ function detailOf({ code }: AlonceError): string {
       return 'A request with this key is still being handled. Send it again later, under the same key.'
     case 'FINGERPRINT_MISMATCH':
       return 'This key was used with another request, which may have been carried out. To repeat that one, send the same bytes. Only a new request takes a new key.'
-    case 'STORE_UNAVAILABLE':
-      return 'The request was not handled. Send it again later, under the same key.'
+    case 'STORE_UNAVAILABLE': // an earlier sending may have been handled
     case 'OUTCOME_UNCERTAIN':
     case 'LEASE_EXPIRED':
       return 'What became of the request is not known yet. Send it again later, under the same key.'

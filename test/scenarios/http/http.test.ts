@@ -224,6 +224,7 @@ describe.each(places)('$name', (place) => {
     s.app.wire.cut()
     const refused = await s.serve(handle).call(payment())
     expect([refused.status, refused.headers['retry-after'], problem(refused).code]).toEqual([503, '1', 'STORE_UNAVAILABLE'])
+    expect(text(refused)).toContain('is not known') // it may repeat one that was paid
     expect(runs()).toBe(0)
     const seen = await s.serve(handle, { onStoreUnavailable: 'run-unprotected' }).call(payment())
     expect([seen.status, text(seen), seen.headers['idempotency-replayed']]).toEqual([201, 'payment 1', undefined])
