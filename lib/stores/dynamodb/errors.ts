@@ -86,12 +86,15 @@ const BUSY_REASONS: ReadonlySet<string> = new Set([
   'RequestLimitExceeded',
 ])
 
-/** A cancelled transaction has written nothing. Our own item is the first, and its refusal says more than any other. */
+/**
+ * A cancelled transaction has written nothing. The first reason counts, and our own item is the first: if that was not checked, a successor
+ * may be why the caller's condition fails.
+ */
 function judgeCancelled(reasons: readonly CancellationReason[]): Verdict {
   if (reasons[0]?.Code === 'ConditionalCheckFailed') return { kind: 'refused', item: reasons[0].Item }
-  const index = reasons.findIndex(({ Code = 'None' }) => Code !== 'None' && !BUSY_REASONS.has(Code))
-  if (index < 0) return { kind: 'again', sent: false }
-  const reason = reasons[index]?.Code ?? 'unknown'
+  const index = reasons.findIndex(({ Code = 'None' }) => Code !== 'None')
+  const reason = reasons[index]?.Code
+  if (!reason || BUSY_REASONS.has(reason)) return { kind: 'again', sent: false }
   if (index > 0) return { kind: 'refused', item: undefined, by: { index: index - 1, reason } }
   const message = `DynamoDB refused our own item of the transaction (${reason}). Please report it.`
   return { kind: 'fatal', error: new AlonceError('RECORD_UNREADABLE', message) }

@@ -176,25 +176,26 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(await s.accounts.read('alice')).toBeUndefined()
   })
 
-  test.each(['TransactionConflict', 'ThrottlingError'] as const)(
-    'I34 a transaction cancelled by %s is sent again',
-    async (Code) => {
-      const s = await effectsStage()
-      const client = s.world.client()
-      const { store, server, wire } = s.shared.connect(client) as ReturnType<typeof s.shared.connect> & {
-        server: { answer: unknown }
-      }
-      let conflicts = 2
-      server.answer = (target: string) =>
-        target === 'TransactWriteItems' && conflicts-- > 0 ? { status: 400, body: cancelled([Code, 'None']) } : undefined
-      const call = withIdempotency({ store, operation: 'pay', key: 'p1' }, (o) =>
-        o.transact([s.accounts.add('alice', 5)], 'paid'),
-      )
-      expect(await s.world.run(call)).toBe('paid')
-      expect(wire.sent.filter((type) => type === 'transact')).toHaveLength(3)
-      expect(await s.accounts.read('alice')).toMatchObject({ cents: 5 })
-    },
-  )
+  // Behind an item that was not checked, a refusal says nothing: a successor may have made this very payment.
+  test.each([
+    ['TransactionConflict', 'None'],
+    ['ThrottlingError', 'None'],
+    ['TransactionConflict', 'ConditionalCheckFailed'],
+    ['ThrottlingError', 'ConditionalCheckFailed'],
+  ])('I34 a transaction cancelled by %s and %s is sent again', async (...codes) => {
+    const s = await effectsStage()
+    const client = s.world.client()
+    const { store, server, wire } = s.shared.connect(client) as ReturnType<typeof s.shared.connect> & {
+      server: { answer: unknown }
+    }
+    let conflicts = 2
+    server.answer = (target: string) =>
+      target === 'TransactWriteItems' && conflicts-- > 0 ? { status: 400, body: cancelled(codes) } : undefined
+    const call = withIdempotency({ store, operation: 'pay', key: 'p1' }, (o) => o.transact([s.accounts.add('alice', 5)], 'paid'))
+    expect(await s.world.run(call)).toBe('paid')
+    expect(wire.sent.filter((type) => type === 'transact')).toHaveLength(3)
+    expect(await s.accounts.read('alice')).toMatchObject({ cents: 5 })
+  })
 
   test('I34 an answer that our earlier sending is in progress is asked again, and is no success', async () => {
     const s = await effectsStage()
