@@ -240,8 +240,11 @@ const LASTING: readonly (readonly [RegExp, ErrorCode, string])[] = [
   [/^(28...|42501)$/, 'STORE_DENIED', 'Check the login. The role needs SELECT, INSERT, UPDATE and DELETE on the table.'],
   [/^(42...|0A000)$/, 'STORE_SCHEMA', 'The table is not one of Alonce, or of another version.'],
 ]
-/** It said itself that the statement has no effect. Not so when the connection or the server went down: it may have committed before. `P1…` and up are Prisma's. */
-const UNDONE = /^(?!08|57P|58|40003|P[1-9])(?=.*\d)[0-9A-Z]{5}$/
+/**
+ * It said itself that the statement has no effect. Not so when the connection or the server went down: it may have committed before.
+ * Pgpool-II tells that as `XX000`. `P1…` and up are Prisma's.
+ */
+const UNDONE = /^(?!08|57P|58|40003|XX000|P[1-9])(?=.*\d)[0-9A-Z]{5}$/
 /** It was never sent. */
 const UNSENT = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|CONNECT_TIMEOUT|57P03)$/
 

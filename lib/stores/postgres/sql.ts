@@ -65,7 +65,10 @@ const WRITTEN = `concat('written ', pg_current_xact_id_if_assigned())`
 const answer = (isWritten: string, row: string): string =>
   `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN ${isWritten} THEN ${WRITTEN} WHEN ${IS_FREE} THEN ${row} ELSE '${OPEN}' END) AS seen`
 
-const load = (row: string): string => `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
+/** For Pgpool-II, which sends what only reads to a replica, within a transaction too. */
+const SELECT = '/*NO LOAD BALANCE*/ SELECT'
+
+const load = (row: string): string => `${SELECT} concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
   WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${row} ELSE '${OPEN}' END) AS seen, ${tag(2)}`
 
 /**
@@ -100,29 +103,29 @@ export function statements(name: string): Statements {
     purge: `WITH gone AS (DELETE FROM ${table} WHERE key = ANY (ARRAY(
         SELECT key FROM ${table} WHERE purge_at < statement_timestamp() ORDER BY purge_at LIMIT $1::int FOR UPDATE SKIP LOCKED
       )) RETURNING 1) SELECT count(*)::text AS count, ${tag(2)} FROM gone`,
-    list: `SELECT r.key AS key, ${SEEN}, ${tag(4)} FROM (SELECT) AS one LEFT JOIN (
+    list: `${SELECT} r.key AS key, ${SEEN}, ${tag(4)} FROM (SELECT) AS one LEFT JOIN (
         SELECT * FROM ${table} WHERE key > $1 AND key LIKE $2 ORDER BY key LIMIT $3::int
       ) r ON true ORDER BY r.key`,
     // In a transaction of the caller's, whose number tells it from others.
-    pin: 'SELECT pg_current_xact_id()::text AS id',
+    pin: `${SELECT} pg_current_xact_id()::text AS id`,
     // FOR KEY SHARE would let renewals pass. But PostgreSQL 15 loses such a lock if it is taken during the update of a large row.
     share: `${locked} FOR SHARE`,
     lock: `${locked} FOR UPDATE`,
-    level: `SELECT current_setting('transaction_isolation') AS level`,
+    level: `${SELECT} current_setting('transaction_isolation') AS level`,
     // In a savepoint, the row's writer is that savepoint: a number after the transaction's, of which the row has the last 32 bits.
     write: `WITH done AS (
         UPDATE ${table} t SET version = $2::bigint, body = $3::text, purge_at = to_timestamp($4::float8)
         WHERE key = $1 AND version = $6::bigint AND pg_current_xact_id()::text = $5::text
         RETURNING t.xmin::text::bigint - $5::text::bigint AS after
       ) SELECT ($5::text::bigint + (after & 4294967295))::text AS writer FROM done`,
-    same: 'SELECT 1 AS same WHERE pg_current_xact_id()::text = $1::text',
-    spoil: 'SELECT $1::text::int',
+    same: `${SELECT} 1 AS same WHERE pg_current_xact_id()::text = $1::text`,
+    spoil: `${SELECT} $1::text::int`,
     // A savepoint may have been rolled back in a transaction that was committed. Not by xmin: a partitioned table does not return it.
-    kept: `SELECT pg_xact_status($1::text::xid8) AS whole, ${tag(5)}, (EXISTS (
+    kept: `${SELECT} pg_xact_status($1::text::xid8) AS whole, ${tag(5)}, (EXISTS (
         SELECT FROM ${table} WHERE key = $2 AND version = $3::bigint AND encode(sha256(convert_to(body, 'UTF8')), 'hex') = $4
       ))::text AS there`,
     // The writer first: if it was the transaction that was rolled back, then both were.
-    ending: `SELECT ${NOW_MS}::text AS seen, ${statusOf('$1')} AS writer, ${statusOf('$2')} AS whole, ${tag(3)}`,
+    ending: `${SELECT} ${NOW_MS}::text AS seen, ${statusOf('$1')} AS writer, ${statusOf('$2')} AS whole, ${tag(3)}`,
   }
 }
 

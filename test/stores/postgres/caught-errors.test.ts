@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'
-import { currentOperation, type Operation, withIdempotency } from 'alonce'
+import { currentOperation, type Operation, withIdempotency, withLock } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { postgresStore, postgresTable } from 'alonce/postgres'
 import pg from 'pg'
@@ -26,7 +26,7 @@ async function setUp() {
     return line.isSlow ? delay(20_000, answer, { ref: false }) : answer
   }
   const store = postgresStore({ client: { query }, table, requestTimeoutMs: 60_000 })
-  return { within, line, options: { store, operation: 'pay' } }
+  return { pool, within, line, options: { store, operation: 'pay' } }
 }
 
 describe.skipIf(serverMissing('postgres'))('a function that catches the failure of its transaction, and says so', () => {
@@ -57,6 +57,18 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
       return said
     })
     expect(await call.catch(({ code }) => code)).toBe(told)
+  })
+
+  test('behind a balancer of reads, as Pgpool-II is, a guard passes, and one that is refused lets nothing be committed', async () => {
+    const { pool, within: primary, options } = await setUp()
+    const query = (text: string, values: unknown[]) => (/^SELECT(?!.* FOR )/s.test(text) ? pool : primary).query(text, values)
+    await withLock({ store: options.store, key: 'account' }, async (lock) => {
+      await lock.guard({ within: { query } })
+      await primary.query('COMMIT AND CHAIN')
+      await lock.release()
+      await expect(lock.guard({ within: { query } })).rejects.toMatchObject({ code: expect.stringMatching(/^LEASE_/) })
+    })
+    expect(await primary.query('COMMIT')).toMatchObject({ command: 'ROLLBACK' })
   })
 
   test('I34 that question ends with the invocation, not with the store’s own time-out', async () => {

@@ -437,6 +437,12 @@ else
       await expect(swap).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied })
     })
 
+    test('an internal error may follow the commit: Pgpool-II tells so of a connection that it has lost', async () => {
+      const lost = Object.assign(new Error('unable to read data from DB node 0'), { code: 'XX000', severity: 'FATAL' })
+      const rows = postgresRows({ client: { query: () => Promise.reject(lost) } })
+      await expect(rows.swap('k', undefined, { ...row(1), untilMs: EVER })).rejects.toMatchObject({ maybeApplied: true })
+    })
+
     test('what is missing or denied is said, with what to do', async () => {
       const rows = postgresRows({ client: pool, table: 'nowhere' })
       await expect(rows.load('k')).rejects.toMatchObject({
