@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { DeleteTableCommand } from '@aws-sdk/client-dynamodb'
+import { DeleteTableCommand, PutItemCommand } from '@aws-sdk/client-dynamodb'
 import { describe, expect, test } from 'vitest'
 import type { OnceView, RecordView } from '../../lib/cli/record-view.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
@@ -326,6 +326,8 @@ test.skipIf(dynamodbMissing)('alonce fences raise says so if it finds no record:
   const tableName = `restored-${randomUUID()}`
   await createTable({ tableName, client })
   const cli = new Cli(PROGRAM, tableName, 'shop')
+  const foreign = { pk: { S: 'ORDER#3' }, sk: { S: 'head' }, f: { N: '30' }, v: { N: '1250' } }
+  await client.send(new PutItemCommand({ TableName: tableName, Item: foreign }))
   expect((await cli.run('fences', 'raise', '--yes')).err).toContain('No fence was raised')
   await cli.write('lock/job', lockRecord())
   expect((await cli.run('fences', 'raise', '--yes')).err).not.toContain('No fence was raised')

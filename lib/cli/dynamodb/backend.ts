@@ -148,8 +148,9 @@ async function* raiseFences(connection: Connection): AsyncGenerator<RaisedFences
       new ScanCommand({
         TableName,
         ConsistentRead: true,
-        FilterExpression: 'sk = :head',
-        ExpressionAttributeValues: { ':head': { S: 'head' } },
+        // Of all namespaces, but not the items of an application that shares the table.
+        FilterExpression: 'sk = :head AND (contains(pk, :lock) OR contains(pk, :once))',
+        ExpressionAttributeValues: { ':head': { S: 'head' }, ':lock': { S: '/lock/' }, ':once': { S: '/once/' } },
         ProjectionExpression: 'pk, sk, f, n, x, hd',
         ...(from && { ExclusiveStartKey: from }),
       }),
