@@ -216,7 +216,7 @@ export function refuseServerResponse(args: readonly unknown[], method = 'writeHe
  * fine. Under a lock all are: both frameworks answer when it is held.
  */
 export function refuseFramework({ length }: { readonly length: number }, args: readonly unknown[]): void {
-  refuseServerResponse(args.map((arg) => heldBy(arg, 'res') || (length !== 1 && heldBy(arg, 'raw'))))
+  refuseServerResponse(args.map((arg, at) => heldBy(arg, 'res') || ((length !== 1 || at > 1) && heldBy(arg, 'raw'))))
   // A call of gRPC that is answered by its callback or as a stream, and the stream that Lambda gives to a handler within `streamifyResponse`.
   if (typeof args[1] === 'function' || (isObject(args[0]) && 'write' in args[0])) refuseServerResponse([args[0]], 'sendMetadata')
   if (isObject(args[2]) && 'getRemainingTimeInMillis' in args[2]) refuseServerResponse([args[1]], 'setContentType')

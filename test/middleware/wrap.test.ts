@@ -304,3 +304,10 @@ test('a handler of Fastify is refused behind a wrapper that hides its parameters
   const reply = { request: {}, raw: new ServerResponse(new IncomingMessage(new Socket())) }
   await expect(handler({}, reply)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
 })
+
+test('so is a method of NestJS that takes the reply behind a parameter with a default', async () => {
+  const method = async (_body: object, _currency = 'EUR', _reply?: object) => 'ran'
+  const handler = makeIdempotent(method, { ...options(), key: () => 'p1' })
+  const reply = { request: {}, raw: new ServerResponse(new IncomingMessage(new Socket())) }
+  await expect(handler({}, 'EUR', reply)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
+})
