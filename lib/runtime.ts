@@ -28,7 +28,8 @@ const MAX_MS = 2_147_483_647
 
 const systemTimer: Timer = {
   after(ms, action, ground = 'foreground') {
-    const handle = setTimeout(action, Math.min(Math.max(ms, 0), MAX_MS))
+    // Fake timers would round a fraction down to no time at all.
+    const handle = setTimeout(action, Math.min(Math.max(ms, ms > 0 ? 1 : 0), MAX_MS))
     if (ground === 'background') handle.unref()
     return () => clearTimeout(handle)
   },

@@ -1,5 +1,5 @@
 import crypto from 'node:crypto'
-import { afterEach, expect, test, vi } from 'vitest'
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 
 afterEach(() => vi.restoreAllMocks())
 
@@ -22,4 +22,12 @@ test('copies of a process pause for different times, or they would refuse each o
   const drawn = Array.from({ length: 100 }, () => random.fraction())
   expect(new Set(drawn).size).toBeGreaterThan(1)
   expect(drawn.filter((one) => one < 0 || one >= 1)).toEqual([])
+})
+
+test('a pause of less than a millisecond moves fake timers too: else the end of a wait never comes', async () => {
+  const { sleep, systemRuntime } = await import('../lib/runtime.ts')
+  vi.useFakeTimers({ now: 0 })
+  onTestFinished(() => void vi.useRealTimers())
+  await Promise.all([sleep(systemRuntime.timer, 0.4), vi.runAllTimersAsync()])
+  expect(Date.now()).toBe(1)
 })
