@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { type Store, withIdempotency } from 'alonce'
+import { quorumStore } from 'alonce/quorum'
 import { type Rows, rowStore, unanswered } from 'alonce/rows'
 import { expect, test, vi } from 'vitest'
 import type { Command } from '../../lib/records/command.ts'
@@ -183,4 +184,29 @@ test('I26 a step that does not fit into its row does not run again, and costs th
 
 test.each([65_535, Number.NaN])('rows of %d bytes are refused: no result would be stored', (maxBodyBytes) => {
   expect(() => rowStore(Object.assign(new MemoryRows(Date.now), { maxBodyBytes }))).toThrow('"maxBodyBytes" must be')
+})
+
+test('I40 steps beyond what a quorum takes as a result outlast an outage', async () => {
+  const world = new World()
+  let untilMs = 0
+  const members = ['a', 'b', 'c'].map((name): Rows => {
+    const rows = new MemoryRows(() => world.now)
+    const away = () => Promise.reject(unanswered(name, new Error('away'), false))
+    return { name, load: (key) => rows.load(key), swap: (...swap) => (world.now < untilMs ? away() : rows.swap(...swap)) }
+  })
+  const store = quorumStore(members, { runtime: world.client() })
+  const charge = vi.fn(() => {
+    untilMs = world.now + 2000
+    return 'charged'
+  })
+  const pay = () =>
+    withIdempotency(options(store), async ({ checkpoint, attempt }) => {
+      for (const name of ['a', 'b', 'c']) await checkpoint(name, () => invoice)
+      const receipt = await checkpoint('charge', charge)
+      return attempt === 1 ? Promise.reject(new Error('The mail was not sent')) : receipt
+    })
+  await expect(world.run(pay())).rejects.toThrow('mail')
+  await world.advance(120_000)
+  expect(await world.run(pay())).toBe('charged')
+  expect(charge).toHaveBeenCalledOnce()
 })

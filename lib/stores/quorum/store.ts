@@ -5,7 +5,6 @@ import { DAY_MS } from '../../records/time.ts'
 import { type Runtime, systemRuntime } from '../../runtime.ts'
 import { rowStore } from '../rows/row-store.ts'
 import {
-  LARGE_BODY,
   type ListedRows,
   type ListRows,
   MAX_LATE_MS,
@@ -160,6 +159,7 @@ class MajorityClock extends ServerClock {
 export class QuorumRows implements Rows {
   readonly name: string
   readonly maxBodyBytes: number
+  readonly maxResultBytes: number
   readonly maxRetainMs: number
   readonly followsCaller = false
   readonly isSynchronous: boolean
@@ -180,9 +180,9 @@ export class QuorumRows implements Rows {
     this.name = `quorum of ${members.map(({ name }) => name).join(', ')}`
     this.isSynchronous = members.filter(({ isSynchronous }) => isSynchronous).length >= majority
     this.queue = queueOf(members)
-    // What a majority can hold, and get within a round: what one member has accepted, every later round must take to the others first.
-    const carried = LARGE_BODY + options.requestTimeoutMs * MIN_CHARS_PER_MS
-    this.maxBodyBytes = Math.min((sizes[majority - 1] ?? 0) - HEAD_BYTES, carried)
+    this.maxBodyBytes = (sizes[majority - 1] ?? 0) - HEAD_BYTES
+    // What a majority can get within a round, as Base64: what one member has accepted, every later round must take to the others first.
+    this.maxResultBytes = Math.floor(options.requestTimeoutMs * MIN_CHARS_PER_MS * 0.75)
     // A row stays a day longer than its result. The second day keeps `swap` from taking a begin and refusing its completion.
     this.maxRetainMs = options.ages.keepMs - 2 * DAY_MS
     this.#quorum = { ...options, name: this.name, members, majority, clock: new MajorityClock(options.runtime.clock, 1) }

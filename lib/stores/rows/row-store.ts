@@ -1,6 +1,6 @@
 import { refuseUnknown } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
-import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
+import { type Command, type CommandType, isLargeStep, type Reply, type ReplyTo, type SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import type { ClockReading, Interval } from '../../records/time.ts'
 import { backOffMs, type Runtime, systemDefer } from '../../runtime.ts'
@@ -13,7 +13,7 @@ import { decide } from './decide.ts'
 import { type Lanes, lanesOf } from './lanes.ts'
 import { type Asker, hasEndedLease, LastSeen } from './last-seen.ts'
 import { recordOf, rowOf } from './record-text.ts'
-import type { Rows } from './rows.ts'
+import type { Row, Rows } from './rows.ts'
 import { type Joint, Steps } from './steps.ts'
 import { Turns } from './turns.ts'
 import { extendedForGood, RecordsWithin } from './within.ts'
@@ -37,6 +37,8 @@ const MAX_CLOCK_AGE_MS = 60_000
 const MAX_RESULT_BYTES = 6 * 1024 * 1024
 /** What a record may have beside its result: checkpoints, a queue. */
 const MAX_HEAD_BYTES = 64 * 1024
+/** What large steps leave of a row, for notes and for the next attempt's begin. */
+const SPARE_BYTES = 4096
 /** One begin or acquire in so many deletes twice as many old rows. Not a later write: after the last, Lambda freezes the process. */
 const PURGE_EVERY = 50
 const PURGE_REST_MS = 30_000
@@ -87,7 +89,7 @@ class RowStore implements Store {
     this.name = rows.name
     this.capabilities = {
       minLeaseMs: 100,
-      maxResultBytes: Math.min(MAX_RESULT_BYTES, maxResultBytes),
+      maxResultBytes: Math.min(MAX_RESULT_BYTES, maxResultBytes, rows.maxResultBytes ?? maxResultBytes),
       maxRetainMs: rows.maxRetainMs,
     }
     this.runtime = runtime
@@ -161,7 +163,7 @@ class RowStore implements Store {
         if (record && record !== known.record) {
           // Every other try goes alone: the database may refuse one of the steps.
           joint = failures % 2 === 0 ? this.#steps.join(call, record, moment) : { record, replies: [] }
-          const answer = await call.swap(key, known.record?.version, rowOf(joint.record))
+          const answer = await call.swap(key, known.record?.version, this.#rowOf(joint.record, command))
           if (answer.applied === true) {
             this.#seen.remember(command, joint.record)
             this.#steps.written(joint)
@@ -181,7 +183,7 @@ class RowStore implements Store {
       } catch (error) {
         known = afterFailure(known, command, call.isHeldBack ? undefined : error)
         failures++
-        if (joint?.replies.length === 0 && !call.isHeldBack) this.#failedAlone(command, call, joint.record)
+        if (joint?.replies.length === 0 && !call.isHeldBack) this.#steps.failed(call)
         // An error that would be final may be about another step.
         if (joint?.replies.length && !isAlonceError(error, 'STORE_UNAVAILABLE')) await call.retryAfter(0, error)
         else await this.#pause(call, error, failures)
@@ -189,16 +191,13 @@ class RowStore implements Store {
     }
   }
 
-  /**
-   * Only after a try: the limit of a quorum is what a slow line carries, and a fast one takes more.
-   *
-   * @throws AlonceError `RESULT_TOO_LARGE` for a step that does not fit: a note is then stored in its place
-   */
-  #failedAlone(command: Command, call: RowsCall, record: AlonceRecord): void {
-    this.#steps.failed(call)
-    const { maxBodyBytes } = this.#connection.rows
-    if (command.type === 'once.checkpoint' && maxBodyBytes && Buffer.byteLength(rowOf(record).body) > maxBodyBytes)
-      throw new AlonceError('RESULT_TOO_LARGE', `The checkpoints may have ${maxBodyBytes} bytes together. Return references.`)
+  /** @throws AlonceError `RESULT_TOO_LARGE` for a step that does not fit: a note is then stored in its place */
+  #rowOf(record: AlonceRecord, command: Command): Row {
+    const row = rowOf(record)
+    if (command.type !== 'once.checkpoint') return row
+    const { maxBodyBytes = Number.POSITIVE_INFINITY } = this.#connection.rows
+    if (row.body.length + (isLargeStep(command.value) ? SPARE_BYTES : 0) <= maxBodyBytes) return row
+    throw new AlonceError('RESULT_TOO_LARGE', `The checkpoints must fit into ${maxBodyBytes} bytes together. Return references.`)
   }
 
   /** What to begin with: `undefined`: nothing, look first. */

@@ -14,6 +14,8 @@ export interface Rows {
   readonly name: string
   /** The longest body that a row can have, in bytes. Default: whatever a record may need, about 8 MB. */
   readonly maxBodyBytes?: number | undefined
+  /** The largest result, in bytes, if it must be smaller than a row allows. Default: what fits, up to 6 MiB. */
+  readonly maxResultBytes?: number | undefined
   /** The longest `retainMs` that the rows can keep to, in milliseconds. Default: any. */
   readonly maxRetainMs?: number | undefined
   /** The pool or connection in which its requests wait. Stores with the same one share its limits. Default: one of its own. */
