@@ -138,7 +138,7 @@ function checkedStatuses(given: Partial<ProblemStatuses> | undefined): Partial<P
 }
 
 /** Cookies are one caller's, the others one connection's: a replay with `Transfer-Encoding` and a length can't be read. */
-const NEVER_STORED = ['set-cookie', 'transfer-encoding', 'connection', 'keep-alive', 'x-middleware-set-cookie']
+const NEVER_STORED = ['set-cookie', 'transfer-encoding', 'trailer', 'connection', 'keep-alive', 'x-middleware-set-cookie']
 
 /** An answer that depends on the caller's permissions or on the moment may be another one next time. */
 const PASSING: ReadonlySet<number> = new Set([401, 403, 407, 408, 409, 423, 425, 429, 499])

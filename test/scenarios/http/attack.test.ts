@@ -126,12 +126,16 @@ describe.skipIf(dynamodbMissing)(`transact() behind HTTP, on DynamoDB Local (${d
     const refused = outcome(serve(() => ({ id: 1 }))(request()))
     expect(await s.world.run(refused)).toMatchObject({ error: { code: 'CONFIG_INVALID', option: 'transact' } })
     const pay = serve(() =>
-      Response.json({ id: 1 }, { status: 201, headers: { 'set-cookie': 'a=b', 'transfer-encoding': 'chunked' } }),
+      Response.json(
+        { id: 1 },
+        { status: 201, headers: { 'set-cookie': 'a=b', 'transfer-encoding': 'chunked', trailer: 'digest' } },
+      ),
     )
     const [first, again] = [await s.world.run(pay(request())), await s.world.run(pay(request()))]
     expect([first.status, await first.json(), first.headers.get('set-cookie')]).toEqual([201, { id: 1 }, 'a=b'])
     expect([again.status, await again.json(), again.headers.get('set-cookie')]).toEqual([201, { id: 1 }, null])
     expect(again.headers.get('transfer-encoding')).toBeNull()
+    expect(again.headers.get('trailer')).toBeNull() // Node refuses it beside a length
     expect([first, again].map((response) => response.headers.get('idempotency-replayed'))).toEqual([null, 'true'])
     expect(await s.shared.counters?.read('payments')).toBe(1)
   })
