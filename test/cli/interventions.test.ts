@@ -235,6 +235,16 @@ test.skipIf(dynamodbMissing)('V2 alonce fences raise: a restored table grants no
 })
 
 describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
+  test('a key that begins with a dash goes behind --', async () => {
+    const cli = await newCli()
+    const charge = (receipt: string) => withIdempotency({ store: cli.store, operation: 'charge', key: '-p1' }, () => receipt)
+    await charge('first')
+    expect(await cli.run('forget', '--reason', 'refunded', '--completed', '--yes', 'charge', '--', '-p1')).toMatchObject({
+      status: 0,
+    })
+    expect(await charge('second')).toBe('second')
+  })
+
   test('clears an operation, so that the next call runs it again', async () => {
     const cli = await newCli()
     let runs = 0

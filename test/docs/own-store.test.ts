@@ -1,6 +1,7 @@
+import { execFile } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { inspect } from 'node:util'
+import { inspect, promisify } from 'node:util'
 import { createPool, type Pool } from 'mysql2/promise'
 import { afterAll, describe, expect, it, onTestFinished, test } from 'vitest'
 import type { Rows } from '../../lib/stores/rows/rows.ts'
@@ -17,13 +18,15 @@ interface Example {
   readonly MysqlRows: new (pool: Pool) => Rows
 }
 
-/** The page's first example, as readers copy it. */
-async function exampleOf(page: string): Promise<Example> {
-  const text = /```ts\n([\s\S]+?)```/.exec(readFileSync(join(import.meta.dirname, '../../docs', page), 'utf8'))?.[1] ?? ''
+const page = readFileSync(join(import.meta.dirname, '../../docs/guides/own-store.md'), 'utf8')
+const [STORE = '', TRY_IT = ''] = Array.from(page.matchAll(/```ts\n([\s\S]+?)```/g), ([, text]) => text)
+
+/** An example, as readers copy it. */
+async function inFile<R>(use: (file: string) => Promise<R>, text = STORE): Promise<R> {
   const folder = mkdtempSync(join(import.meta.dirname, '.own-store-'))
   try {
     writeFileSync(join(folder, 'example.ts'), text)
-    return (await import(join(folder, 'example.ts'))) as Example
+    return await use(join(folder, 'example.ts'))
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
@@ -32,7 +35,7 @@ async function exampleOf(page: string): Promise<Example> {
 const reason = missing('mariadb')
 if (reason !== undefined) test.skip(`the store for MySQL in docs/guides/own-store.md (${reason})`, () => undefined)
 else {
-  const [{ TABLE, MysqlRows, storePool }, server] = await Promise.all([exampleOf('guides/own-store.md'), startMariaDB()])
+  const [{ TABLE, MysqlRows, storePool }, server] = await Promise.all([inFile<Example>((file) => import(file)), startMariaDB()])
   const pool = createPool(server.url)
   await pool.query(TABLE)
   await pool.query('CREATE USER locked@localhost, locked@`127.0.0.1` ACCOUNT LOCK')
@@ -75,6 +78,13 @@ else {
     const row = { version: 1, body: 'SECRET', purgeAtMs: undefined, untilMs: EVER }
     const error = await new MysqlRows(own).swap('k', undefined, row).catch((thrown) => thrown)
     expect(inspect(error, { depth: 9 })).toMatch(/^(?!.*SECRET).*ER_NO_SUCH_TABLE/s)
+  })
+  test('the store for MySQL passes "Try it", under node:test and in real time', { tags: 'slow' }, async () => {
+    const rows = `const pool = storePool('${server.url}'), connectRows = () => new MysqlRows(pool)`
+    const text = STORE + TRY_IT.replace(/.*'alonce\/rows'/, '').replace(/declare .*/, rows)
+    const flags = ['--conditions=@alonce/source', '--test', '--test-force-exit', '--test-reporter=tap']
+    const { stdout } = await inFile((file) => promisify(execFile)(process.execPath, [...flags, file], { env: {} }), text)
+    expect(stdout).toMatch(/^# pass \d{2,}\n# fail 0$/m)
   })
   const backend = rowsBackend('mysql', async () => ({
     rows: new MysqlRows(pool),
