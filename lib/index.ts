@@ -1,15 +1,10 @@
 export { AlonceError, type ErrorCode, InvariantError, isAlonceError } from './errors.ts'
 export type { AlonceEvent, EventName, OnEvent } from './events.ts'
+export type { CrashedAttempt, Reconcile, ReconcileDecision } from './idempotency/crashed-attempt.ts'
 export type { LegacyOutcome, LegacyRecords } from './idempotency/legacy-records.ts'
 export { type WithIdempotencyOptions, withIdempotency } from './idempotency/once.ts'
 export { currentOperation, type Operation } from './idempotency/operation.ts'
-export type {
-  CrashedAttempt,
-  ErrorPolicy,
-  IdempotencyOptions,
-  Reconcile,
-  ReconcileDecision,
-} from './idempotency/options.ts'
+export type { ErrorPolicy, IdempotencyOptions } from './idempotency/options.ts'
 export { type Codec, jsonCodec } from './idempotency/result-encoding.ts'
 export { type LeaseEnd, LeaseEndedError, type LeaseSignal } from './lease/ended.ts'
 export type { LambdaContext } from './lease/invocation.ts'

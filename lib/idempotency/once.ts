@@ -10,14 +10,12 @@ import { type BeginOutcome, begin } from './begin.ts'
 import { type Call, reporter } from './claim.ts'
 import { fingerprintOf, onceKey } from './key.ts'
 import { exposedIn, type Operation, runWithin, unprotectedHandle } from './operation.ts'
-import { type IdempotencyOptions, type Plan, planOf, type Unchecked } from './options.ts'
+import { type IdempotencyOptions, type Plan, planOf } from './options.ts'
 import { consult } from './predecessor.ts'
 import { reconcile } from './reconcile.ts'
 import { recall } from './result-encoding.ts'
 
-export interface WithIdempotencyOptions<R = Unchecked>
-  extends Omit<IdempotencyOptions<[]>, 'key' | 'scope' | 'onCrash'>,
-    Pick<IdempotencyOptions<[], R>, 'onCrash'> {
+export interface WithIdempotencyOptions extends Omit<IdempotencyOptions<[]>, 'key' | 'scope'> {
   /** Names the request: a value, an array of parts, or a function. A part that is `undefined` or `null` is a missing key. */
   readonly key: KeyPart | (() => KeyPart)
   /** Tenant or caller: the same key in two scopes is two operations. When given, `undefined` is refused. */
@@ -37,10 +35,7 @@ export interface WithIdempotencyOptions<R = Unchecked>
  *   provider.charge(order, { idempotencyKey: operation.downstreamKey('charge') }),
  * )
  */
-export async function withIdempotency<R>(
-  options: WithIdempotencyOptions<NoInfer<Awaited<R>>>,
-  fn: (operation: Operation) => R,
-): Promise<Awaited<R>> {
+export async function withIdempotency<R>(options: WithIdempotencyOptions, fn: (operation: Operation) => R): Promise<Awaited<R>> {
   refuseInstance(options, 'withIdempotency')
   if (!('key' in options)) throw configInvalid('key', 'is required: a value, an array of parts, or a function.')
   checkOnce(fn, 'fn')

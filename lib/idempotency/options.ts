@@ -12,23 +12,23 @@ import {
 } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import { askHook, isPromise, type OnEvent } from '../events.ts'
-import { type LeaseSignal, resultOf, saysNotNow } from '../lease/ended.ts'
+import { resultOf, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
 import type { KeyPart } from '../records/key.ts'
-import type { Fence } from '../records/record.ts'
 import { DAY_MS } from '../records/time.ts'
 import { type Store, storeOption } from '../stores/store.ts'
+import type { Reconcile, ReconcileDecision, Unchecked } from './crashed-attempt.ts'
 import { type LegacyRecords, predecessorOf } from './legacy-records.ts'
 import { type Codec, jsonCodec } from './result-encoding.ts'
 
 export type ErrorPolicy = 'retry' | 'store' | 'hold'
 
-// biome-ignore lint/suspicious/noExplicitAny: where the result's type is not known, `unknown` would refuse `result.ok`.
-export type Unchecked = any
-
-/** How an operation is made idempotent. `A` is what the key, scope and fingerprint are computed from: the arguments. `R` is the result. */
-export interface IdempotencyOptions<A extends readonly unknown[] = readonly unknown[], R = Unchecked> {
+/**
+ * How an operation is made idempotent. `A` is what the key, scope and fingerprint are computed from: the arguments. `R` is the result as
+ * `storeWhen` reads it, and `F` as `reconcile` must find it.
+ */
+export interface IdempotencyOptions<A extends readonly unknown[] = readonly unknown[], R = Unchecked, F = Unchecked> {
   readonly store: Store
   /** Names the operation, for good: two operations never share a record. At most 128 characters. */
   readonly operation: string
@@ -92,7 +92,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    * failure is no outcome either (an error, or a result that `storeWhen` refuses), unless `onError` says that it is one. A function
    * there is asked about errors only.
    */
-  readonly onCrash?: 'retry' | 'hold' | { readonly reconcile: Reconcile<R> } | undefined
+  readonly onCrash?: 'retry' | 'hold' | { readonly reconcile: Reconcile<F> } | undefined
   /**
    * Availability instead of consistency, for throttling, time-outs and 5xx at begin only. A caller that already knows of
    * a running attempt is rejected in any case. Default: `reject`.
@@ -347,52 +347,4 @@ function tracing(given: (() => string | undefined) | undefined): Plan['tracepare
     const traceparent: unknown = askHook('traceparent', active, undefined)
     return typeof traceparent === 'string' && TRACEPARENT.test(traceparent) ? traceparent : undefined
   }
-}
-
-/** `R` is the result of the operation's function. */
-export type Reconcile<R = Unchecked> = (crashed: CrashedAttempt) => ReconcileDecision<R> | Promise<ReconcileDecision<R>>
-
-/**
- * - `retry`: it has done nothing that a new attempt would do twice: the function runs;
- * - `{ result }`: it was done, and this is what callers get;
- * - `{ error }`: it has failed for good, and this is what callers get thrown;
- * - `hold`: it is not known yet. The caller gets `IN_PROGRESS`, and the next call asks again.
- */
-export type ReconcileDecision<R = Unchecked> =
-  | 'retry'
-  | 'hold'
-  | { readonly result: Found<R> | PromiseLike<Found<R>> }
-  | { readonly error: unknown }
-
-/** A function that only throws, as in a test, has no result to go by. */
-type Found<R> = R | ([R] extends [never] ? unknown : Widened<R>)
-
-/** The compiler reads `reconcile` before it knows the result's type, and takes `'paid'` there for any text. */
-type Widened<R> = R extends string
-  ? string
-  : R extends number
-    ? number
-    : R extends boolean
-      ? boolean
-      : R extends readonly (infer Item)[]
-        ? readonly Widened<Item>[]
-        : { [name in keyof R]: Widened<R[name]> }
-
-/** An attempt whose lease has ended without an outcome. What it has done is to be found out. */
-export interface CrashedAttempt {
-  /** The record's key: the operation's name, and a hash of scope and key. */
-  readonly key: string
-  readonly attempt: number
-  readonly fence: Fence
-  /**
-   * Milliseconds since its lease has ended, at least. Its request may still be at the provider, who then finds nothing yet: say `hold`
-   * until the attempt can't send any more (queues, the SDK's retries), and the provider has had its time.
-   */
-  readonly ageMs: number
-  /** What it had checkpointed, or attempts before it. */
-  readonly checkpoints: { readonly [name: string]: unknown }
-  /** As the operation's: its lease is renewed, so give the look-up a time-out of its own. */
-  readonly signal: LeaseSignal
-  /** The key under which it has asked another system: ask that one what became of it. */
-  downstreamKey(name: string): string
 }

@@ -4,9 +4,9 @@ import type { Fence } from '../records/record.ts'
 import type { Attempt, CallDecision } from './attempt.ts'
 import { giveBack } from './begin.ts'
 import type { Details } from './claim.ts'
+import type { CrashedAttempt, Reconcile, ReconcileDecision } from './crashed-attempt.ts'
 import { downstreamKeyOf } from './key.ts'
 import { checkedName, runWithin } from './operation.ts'
-import type { CrashedAttempt, Reconcile, ReconcileDecision } from './options.ts'
 import { unresolved } from './waiting.ts'
 
 /**

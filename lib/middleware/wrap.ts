@@ -11,6 +11,7 @@ import {
   refuseLateReply,
   SKIPS,
 } from '../check.ts'
+import type { ToFind } from '../idempotency/crashed-attempt.ts'
 import { runOnce } from '../idempotency/once.ts'
 import { type IdempotencyOptions, planOf } from '../idempotency/options.ts'
 import { findContext } from '../lease/invocation.ts'
@@ -31,7 +32,7 @@ import type { KeyPart } from '../records/key.ts'
  */
 export function makeIdempotent<This, A extends unknown[], R>(
   fn: (this: This, ...args: A) => R,
-  options: IdempotencyOptions<A, NoInfer<Awaited<R>>>,
+  options: IdempotencyOptions<A, NoInfer<Awaited<R>>, ToFind<R>>,
 ): (this: This, ...args: A) => Promise<Awaited<R>> {
   checkOnce(fn, 'fn')
   const plan = planOf(options)

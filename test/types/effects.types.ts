@@ -1,7 +1,7 @@
 // Compiled, never run: a lock's part in writes of the caller's own, as lib-dynamodb takes them.
 import { PutCommand, TransactWriteCommand, UpdateCommand, type UpdateCommandInput } from '@aws-sdk/lib-dynamodb'
 import type { Lock } from 'alonce'
-import { makeIdempotent, type Reconcile, type Store, withIdempotency } from 'alonce'
+import { type IdempotencyOptions, makeIdempotent, type Reconcile, type Store } from 'alonce'
 import { jmespath } from 'alonce/jmespath'
 
 declare const lock: Lock
@@ -49,15 +49,15 @@ makeIdempotent(pay, { ...paying, onCrash: { reconcile: () => ({ result: { status
 // @ts-expect-error a look-up that has found nothing would end the operation
 makeIdempotent(pay, { ...paying, onCrash: { reconcile: async ({ key }) => ({ result: await lookUp(key) }) } })
 
-export const generic = <R>(run: () => R, reconcile: Reconcile<Awaited<R>>) =>
-  makeIdempotent(run, { ...paying, onCrash: { reconcile } })
+makeIdempotent(pay, {
+  ...paying,
+  onCrash: { reconcile: ({ key }) => lookUp(key).then((result) => (result ? { result } : 'hold')) },
+})
+// @ts-expect-error on the other entrances, a declaration does it
+export const declared: Reconcile<{ state: 'paid' }> = async ({ key }) => ({ result: await lookUp(key) })
 
-void withIdempotency(
-  { ...paying, onCrash: { reconcile: async ({ ageMs }) => (ageMs ? { result: { state: 'paid' } } : 'hold') } },
-  (operation) => pay(operation.downstreamKey('pay')),
-).then(({ state }) => state)
-void withIdempotency(
-  // @ts-expect-error the same here
-  { ...paying, onCrash: { reconcile: async ({ key }) => ({ result: await lookUp(key) }) } },
-  (operation) => pay(operation.downstreamKey('pay')),
-)
+// Helpers of your own, for any result.
+export const wrap = <A extends unknown[], T>(run: (...args: A) => Promise<T>, given: IdempotencyOptions<A, T>) =>
+  makeIdempotent(run, given)
+export const once = <T>(run: () => Promise<T>, reconcile: Reconcile<T>) =>
+  makeIdempotent(run, { ...paying, onCrash: { reconcile } })

@@ -443,13 +443,11 @@ describe.each(backends)('recovery points on $name', (backend) => {
     const s = await stage(backend)
     const [a, rest] = [s.actor(), work()]
     const onCrash = { reconcile: ({ checkpoints }: CrashedAttempt) => ({ result: Object.keys(checkpoints) }) }
-    void outcome(
-      withIdempotency<unknown>({ ...options(a), onCrash }, ({ checkpoint }) => checkpoint('charge', () => 1n).then(rest.run)),
-    )
+    void outcome(withIdempotency({ ...options(a), onCrash }, ({ checkpoint }) => checkpoint('charge', () => 1n).then(rest.run)))
     await s.world.run(rest.begun)
     a.client.kill()
     await s.world.advance(LEASE + GRACE)
-    expect(await s.world.run(withIdempotency<unknown>({ ...options(s.actor()), onCrash }, () => []))).toEqual(['charge'])
+    expect(await s.world.run(withIdempotency({ ...options(s.actor()), onCrash }, () => []))).toEqual(['charge'])
   })
 
   // It is sent after the step, in the background, and before the record is given back.

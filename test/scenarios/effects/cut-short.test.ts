@@ -170,7 +170,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     const reference = () => currentOperation().downstreamKey('charge')
     const reconcile = () => (charges.includes(reference()) ? { result: 'charged' } : 'retry')
     const options = { ...base(s.actor()), timeoutMs: 500, onCrash: { reconcile } }
-    const charge = () => withIdempotency<unknown>(options, (operation) => charges.push(reference()) && untilAborted(operation))
+    const charge = () => withIdempotency(options, (operation) => charges.push(reference()) && untilAborted(operation))
     await s.world.run(outcome(charge()))
     await s.world.advance(LEASE + GRACE)
     expect(await s.world.run(withIdempotency({ store: options.store, operation: 'order', key: 'o1' }, charge))).toBe('charged')
@@ -222,7 +222,7 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     const options = { ...base(s.actor()), timeoutMs: 500, onCrash, storeWhen: (result: { ok: boolean }) => result.ok }
     await s.world.run(outcome(withIdempotency(options, untilAborted)))
     await s.world.advance(LEASE + GRACE)
-    const again = () => s.world.run(withIdempotency<unknown>(options, () => 'charged again'))
+    const again = () => s.world.run(withIdempotency(options, () => 'charged again'))
     expect([await again(), await again()]).toEqual([{ id: 'ch_1' }, { id: 'ch_1' }])
   })
 

@@ -31,12 +31,12 @@ describe.each(backends)(
         a.client.kill()
         await s.world.advance(12_000)
         if (why === 'got no answer to its begin') b.wire.inject('drop-answer', 'once.begin', 100)
-        const second = await s.world.run(outcome(withIdempotency<unknown>(options(b), async ({ fence }) => charges.push(fence))))
+        const second = await s.world.run(outcome(withIdempotency(options(b), async ({ fence }) => charges.push(fence))))
         expect(second).toHaveProperty('error')
         expect(charges).toHaveLength(1)
         isProviderUp = true
         await s.world.advance(12_000)
-        const third = await s.world.run(outcome(withIdempotency<unknown>(options(c), async ({ fence }) => charges.push(fence))))
+        const third = await s.world.run(outcome(withIdempotency(options(c), async ({ fence }) => charges.push(fence))))
         expect({ third, charges: charges.length }).toEqual({ third: { value: 'was charged' }, charges: 1 })
       },
     )

@@ -87,7 +87,7 @@ describe.each(backends)('attempts that die or fail, on $name', (backend) => {
     await s.world.advance(12_000)
     // B takes over to find out, and hears nothing of it.
     b.wire.inject('drop-answer', 'once.begin', 100)
-    const unheard = await s.world.run(outcome(withIdempotency<unknown>(options(b), async () => ++charges)))
+    const unheard = await s.world.run(outcome(withIdempotency(options(b), async () => ++charges)))
     expect(unheard).toMatchObject({ error: { code: 'STORE_UNAVAILABLE' } })
     // On DynamoDB the time is known to a second or two, so C may have to wait for a moment.
     const patient = { ...options(c), waitMs: 3000 }
