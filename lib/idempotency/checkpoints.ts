@@ -245,7 +245,11 @@ export class Checkpoints {
     const { plan, key } = call
     // A record that is held, or was once forgotten, outlives its retention.
     const retainMs = plan.hold || started.epoch ? undefined : plan.retainMs
-    return plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options)
+    return plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options).catch((error) => {
+      // After an outage, other steps may have taken its room.
+      if (!isUnstorable(error) || !this.#unsent.has(name) || value === NO_VALUE || plan.onUnstorable !== 'hold') throw error
+      return this.#execute(name, NO_VALUE, options)
+    })
   }
 
   /** After an attempt that has failed or was stopped: no result will make up for them. A shutdown waits as for a late result. */

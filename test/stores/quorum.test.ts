@@ -391,6 +391,8 @@ describe('the port', () => {
     const rows = quorumRows(members, { requestTimeoutMs: 20_000 })
     expect(rows.maxBodyBytes).toBeGreaterThan(4_900_000)
     expect(rows.maxBodyBytes).toBeLessThan(5_000_000)
+    const slow = members.map((member, at) => ({ ...member, maxResultBytes: 1000 * (at + 1) }))
+    expect(quorumStore(slow).capabilities.maxResultBytes).toBe(2000)
   })
 
   test('keepMs: what is forgotten is deleted a day later, and what is to be kept longer is refused', async () => {

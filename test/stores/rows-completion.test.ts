@@ -138,10 +138,12 @@ function impatient(world: World, type: Command['type'], isApplied: boolean): Sto
   return store
 }
 
-test.each([false, true])('I40 a result is sent again after a wrapper’s own error (applied: %s)', async (isApplied) => {
+test('I40 a result is sent again after a wrapper’s own error, as one that may have been applied', async () => {
   const world = new World()
-  const given = options(impatient(world, 'once.complete', isApplied))
+  const given = options(impatient(world, 'once.complete', false))
+  const execute = vi.spyOn(given.store, 'execute')
   expect(await world.run(withIdempotency(given, () => 'charged'))).toBe('charged')
+  expect(execute.mock.lastCall).toMatchObject([{ type: 'once.complete' }, { resent: true }])
   await world.advance(120_000)
   expect(await world.run(withIdempotency(given, () => 'charged again'))).toBe('charged')
 })
@@ -153,18 +155,20 @@ test('I40 such an error at the beginning leaves no hold on what has never run', 
   expect(await world.run(withIdempotency(given, () => 'charged'))).toBe('charged')
 })
 
-test('I26 a step that does not fit into its row does not run again, and costs the others nothing', async () => {
+test.each([0, 35_000])('I26 a step that does not fit into its row does not run again, after an outage of %i ms', async (ms) => {
   const world = new World()
   const rows = new MemoryRows(() => world.now)
-  const maxBodyBytes = 500_000
+  const maxBodyBytes = 2 * invoice.length + 3000
+  let untilMs = 0
   const swap: Rows['swap'] = (key, version, next) =>
-    next.body.length > maxBodyBytes
-      ? Promise.reject(unanswered('rows', new Error('too long'), false))
+    next.body.length > maxBodyBytes || world.now < untilMs
+      ? Promise.reject(unanswered('rows', new Error('refused'), false))
       : rows.swap(key, version, next)
   const store = rowStore({ name: 'rows', maxBodyBytes, load: (key) => rows.load(key), swap }, { runtime: world.client() })
   const buy = vi.fn(() => invoice)
   const ship = () =>
     withIdempotency(options(store), async (operation) => {
+      untilMs ||= world.now + ms
       const labels = await Promise.all(
         ['a', 'b', 'c'].map((name) =>
           operation.checkpoint(name, buy).then(

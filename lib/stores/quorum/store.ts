@@ -94,6 +94,7 @@ function watched(member: Rows): Rows {
   return {
     name: member.name,
     maxBodyBytes: member.maxBodyBytes,
+    maxResultBytes: member.maxResultBytes,
     isSynchronous: member.isSynchronous,
     queue: member.queue,
     load: (key) => member.load(key).catch(tell),
@@ -176,13 +177,14 @@ export class QuorumRows implements Rows {
   ) {
     this.#slowestMs = slowestMs
     const majority = Math.floor(members.length / 2) + 1
-    const sizes = members.map(({ maxBodyBytes = Number.POSITIVE_INFINITY }) => maxBodyBytes).sort((a, b) => b - a)
+    const ofMajority = (limit: 'maxBodyBytes' | 'maxResultBytes'): number =>
+      members.map((member) => member[limit] ?? Number.POSITIVE_INFINITY).sort((a, b) => b - a)[majority - 1] ?? 0
     this.name = `quorum of ${members.map(({ name }) => name).join(', ')}`
     this.isSynchronous = members.filter(({ isSynchronous }) => isSynchronous).length >= majority
     this.queue = queueOf(members)
-    this.maxBodyBytes = (sizes[majority - 1] ?? 0) - HEAD_BYTES
+    this.maxBodyBytes = ofMajority('maxBodyBytes') - HEAD_BYTES
     // What a majority can get within a round, as Base64: what one member has accepted, every later round must take to the others first.
-    this.maxResultBytes = Math.floor(options.requestTimeoutMs * MIN_CHARS_PER_MS * 0.75)
+    this.maxResultBytes = Math.min(ofMajority('maxResultBytes'), Math.floor(options.requestTimeoutMs * MIN_CHARS_PER_MS * 0.75))
     // A row stays a day longer than its result. The second day keeps `swap` from taking a begin and refusing its completion.
     this.maxRetainMs = options.ages.keepMs - 2 * DAY_MS
     this.#quorum = { ...options, name: this.name, members, majority, clock: new MajorityClock(options.runtime.clock, 1) }

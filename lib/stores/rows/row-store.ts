@@ -1,6 +1,6 @@
 import { refuseUnknown } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
-import { type Command, type CommandType, isLargeStep, type Reply, type ReplyTo, type SendOptions } from '../../records/command.ts'
+import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import type { ClockReading, Interval } from '../../records/time.ts'
 import { backOffMs, type Runtime, systemDefer } from '../../runtime.ts'
@@ -37,8 +37,6 @@ const MAX_CLOCK_AGE_MS = 60_000
 const MAX_RESULT_BYTES = 6 * 1024 * 1024
 /** What a record may have beside its result: checkpoints, a queue. */
 const MAX_HEAD_BYTES = 64 * 1024
-/** What large steps leave of a row, for notes and for the next attempt's begin. */
-const SPARE_BYTES = 4096
 /** One begin or acquire in so many deletes twice as many old rows. Not a later write: after the last, Lambda freezes the process. */
 const PURGE_EVERY = 50
 const PURGE_REST_MS = 30_000
@@ -89,7 +87,7 @@ class RowStore implements Store {
     this.name = rows.name
     this.capabilities = {
       minLeaseMs: 100,
-      maxResultBytes: Math.min(MAX_RESULT_BYTES, maxResultBytes, rows.maxResultBytes ?? maxResultBytes),
+      maxResultBytes: Math.min(MAX_RESULT_BYTES, maxResultBytes, rows.maxResultBytes || maxResultBytes),
       maxRetainMs: rows.maxRetainMs,
     }
     this.runtime = runtime
@@ -194,9 +192,8 @@ class RowStore implements Store {
   /** @throws AlonceError `RESULT_TOO_LARGE` for a step that does not fit: a note is then stored in its place */
   #rowOf(record: AlonceRecord, command: Command): Row {
     const row = rowOf(record)
-    if (command.type !== 'once.checkpoint') return row
     const { maxBodyBytes = Number.POSITIVE_INFINITY } = this.#connection.rows
-    if (row.body.length + (isLargeStep(command.value) ? SPARE_BYTES : 0) <= maxBodyBytes) return row
+    if (command.type !== 'once.checkpoint' || row.body.length <= maxBodyBytes) return row
     throw new AlonceError('RESULT_TOO_LARGE', `The checkpoints must fit into ${maxBodyBytes} bytes together. Return references.`)
   }
 
