@@ -109,7 +109,9 @@ export class ClusterLink implements Link {
       // One member may have two addresses.
       if (outcome !== 'done' || link.member === former.member || !this.#cluster.includes(link.hello)) return
       this.#leader = link
-      former.reset(new Error('Another member leads'))
+      const cause = new Error('Another member leads')
+      if (this.#followers.has(former)) former.leave(cause)
+      else former.reset(cause)
     })
   }
 

@@ -18,7 +18,7 @@ export interface Frame {
 const HEAD = 33
 const CHECKED_FROM = 12
 /** A smaller frame may come in parts too, but fills no line. */
-const LARGE_BYTES = 16_384
+export const LARGE_BYTES = 16_384
 export const MAX_REQUEST_BYTES: number = 8 * 1024 * 1024
 export const MAX_ANSWER_BYTES: number = 64 * 1024 * 1024
 

@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import { readable } from '../../check.ts'
 import { systemRuntime } from '../../runtime.ts'
 import { addressList, type Endpoint, get, refusalOf } from './endpoint.ts'
-import { type Frame, FrameReader, FrameWriter, MAX_ANSWER_BYTES } from './frames.ts'
+import { type Frame, FrameReader, FrameWriter, LARGE_BYTES, MAX_ANSWER_BYTES } from './frames.ts'
 import {
   CONNECT_PATH,
   helloIn,
@@ -107,6 +107,12 @@ export class SocketLink implements Link {
     for (const connection of [this.#beside, this.#connection]) if (connection) this.#fail(connection, cause)
   }
 
+  /** Fails the requests. The connection stays, unless they would fill the line: once a certificate has ended, there is no other. */
+  leave(cause: Error): void {
+    if ([...this.#pending.values()].some(({ body }) => body.byteLength > LARGE_BYTES)) this.reset(cause)
+    else this.#failRequests(cause, this.hello !== undefined)
+  }
+
   /** `probeMs`: how soon it must answer, should another be open by then. */
   #connect(probeMs = 0): Connection {
     const upgrade = get(this.#endpoint, CONNECT_PATH, { headers: { connection: 'upgrade', upgrade: PROTOCOL } })
@@ -193,6 +199,10 @@ export class SocketLink implements Link {
     const wasSent = this.hello !== undefined
     this.#connection = undefined
     this.hello = undefined
+    this.#failRequests(cause, wasSent)
+  }
+
+  #failRequests(cause: Error, wasSent: boolean): void {
     const requests = [...this.#pending.values()]
     this.#pending.clear()
     for (const { done } of requests) done({ outcome: 'unanswered', cause, wasSent })

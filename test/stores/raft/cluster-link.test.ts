@@ -104,3 +104,23 @@ test.each([
   Object.assign(cluster, { leader: 3, routes: [] })
   expect(await askFor(400)).toBe(outcome)
 })
+
+test.each([
+  ['stays: a certificate may have ended since', NO_BODY, 'done'],
+  ['goes if an upload fills the line', new Uint8Array(100_000), 'not-leader'],
+])('the connection to a leader that has handed over %s', async (_what, body, outcome) => {
+  const { cluster, askFor, link } = await behind([1, 2])
+  cluster.leader = 1
+  await askFor(100)
+  cluster.leader = 2
+  const unanswered = new Promise((resolve) =>
+    link.send('read', NO_BODY, () => {
+      cluster.mute = 1
+      link.send('execute', body, resolve)
+    }),
+  )
+  expect(await unanswered).toMatchObject({ outcome: 'unanswered', wasSent: true, cause: { message: 'Another member leads' } })
+  expect(await askFor(100)).toBe('done')
+  Object.assign(cluster, { leader: 1, mute: 0, routes: [] })
+  expect(await askFor(400)).toBe(outcome)
+})
