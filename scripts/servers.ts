@@ -85,8 +85,8 @@ export async function startPostgres(settings: readonly string[] = []): Promise<S
   return run({ program: join(bin, 'postgres'), args, user, data, port, url, isReady })
 }
 
-/** PgBouncer before a PostgreSQL, in transaction mode: each transaction may meet another connection. */
-export async function startPgBouncer(postgresUrl: string): Promise<Server> {
+/** PgBouncer before a PostgreSQL. In transaction mode, each transaction may meet another connection. */
+export async function startPgBouncer(postgresUrl: string, mode: 'transaction' | 'session' = 'transaction'): Promise<Server> {
   const user = unprivileged()
   const data = folder('pgbouncer', user)
   const port = await freePort()
@@ -103,7 +103,7 @@ listen_port = ${port}
 unix_socket_dir =
 auth_type = any
 auth_file = ${join(data, 'users.txt')}
-pool_mode = transaction
+pool_mode = ${mode}
 default_pool_size = 20
 max_client_conn = 1000
 ignore_startup_parameters = extra_float_digits

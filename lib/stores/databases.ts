@@ -1,6 +1,6 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
 import type { DatabaseAddress, QuorumAddress } from './address.ts'
-import { notInstalled } from './clients/connected.ts'
+import { type Connected, notInstalled } from './clients/connected.ts'
 import { withPg, withPostgres } from './clients/postgres.ts'
 import { withIoredis, withNodeRedis } from './clients/redis.ts'
 import type { PostgresClient } from './postgres/store.ts'
@@ -13,7 +13,13 @@ import type { Store } from './store.ts'
 export type Database = Opened &
   (
     | { readonly kind: 'sqlite'; readonly path: string }
-    | { readonly kind: 'postgres'; readonly client: PostgresClient; readonly table: string | undefined }
+    | {
+        readonly kind: 'postgres'
+        readonly client: PostgresClient
+        readonly table: string | undefined
+        /** Makes another client. */
+        connect(): Promise<Connected<PostgresClient>>
+      }
     | { readonly kind: 'redis'; readonly client: NodeRedis; readonly prefix: string | undefined }
     | { readonly kind: 'quorum'; readonly members: readonly Database[] }
   )
@@ -43,12 +49,13 @@ export async function openDatabase(address: DatabaseAddress, options: RowStoreOp
   if (kind === 'postgres') {
     const { postgresRows } = await import('./postgres/store.ts')
     const { url, table } = address
-    const connected =
+    const connect = async () =>
       (await withPg(url, requestTimeoutMs)) ??
       (await withPostgres(url, requestTimeoutMs)) ??
       notInstalled('PostgreSQL', 'pg (or postgres)')
+    const connected = await connect()
     const rows = postgresRows({ client: connected.client, table })
-    return { kind, name, table, rows, store: rowStore(rows, options), ...connected }
+    return { kind, name, table, connect, rows, store: rowStore(rows, options), ...connected }
   }
   const { redisRows } = await import('./redis.ts')
   const { url, prefix } = address

@@ -17,7 +17,7 @@ import type { OnceRecord } from '../../lib/records/record.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
 import { openStore } from '../../lib/stores/url.ts'
-import { startPostgres, startRedis } from '../../scripts/servers.ts'
+import { startPgBouncer, startPostgres, startRedis } from '../../scripts/servers.ts'
 import { embedded } from '../server/running.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
 import { PROGRAM, until } from './command-line.ts'
@@ -317,6 +317,25 @@ describe('doctor finds what is wrong', () => {
       expect(await wrongWith(url)).toMatchObject({ 'postgres.table': { severity: 'error' } })
     },
   )
+
+  test.skipIf(serverMissing('pgbouncer'))('PostgreSQL: a pooler in session mode, and no other', async () => {
+    const poolerAt = async (url: string) => (await wrongWith(url))['postgres.connections']
+    const behind = async (mode: 'session' | 'transaction') => {
+      const pooler = await startPgBouncer(serverUrl('postgres'), mode)
+      return poolerAt(pooler.url).finally(() => pooler.stop())
+    }
+    expect(await behind('session')).toMatchObject({ severity: 'warning', remedy: expect.stringContaining('pool_mode') })
+    expect([await behind('transaction'), await poolerAt(serverUrl('postgres'))]).toEqual([undefined, undefined])
+  })
+
+  test.skipIf(serverMissing('postgres'))('PostgreSQL: no room for another connection', async () => {
+    const [username, client] = [name(), new pg.Pool({ connectionString: serverUrl('postgres') })]
+    onTestFinished(() => client.end())
+    await client.query(`CREATE ROLE ${username} LOGIN CONNECTION LIMIT 1`)
+    const wrong = await wrongWith(Object.assign(new URL(serverUrl('postgres')), { username }).href)
+    expect(wrong['postgres.connections']).toMatchObject({ severity: 'warning', found: expect.stringContaining('second') })
+    expect(wrong).not.toHaveProperty(['postgres.server'])
+  })
 
   test.skipIf(serverMissing('postgres'))('PostgreSQL: a role without rights is no fault of the network', async () => {
     const [username, client] = [name(), new pg.Pool({ connectionString: serverUrl('postgres') })]

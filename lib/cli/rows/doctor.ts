@@ -10,6 +10,7 @@ import { nameIn } from '../../stores/sqlite-rows.ts'
 import type { Finding } from '../backend.ts'
 import { durationText, megabytes } from '../format.ts'
 import { pagesOf } from './pages.ts'
+import { poolerFindings } from './pooler.ts'
 import { CREATE_TABLE, postgresFindings } from './postgres.ts'
 import { redisFindings } from './redis.ts'
 
@@ -123,7 +124,7 @@ function spreadFinding(times: readonly Interval[]): Finding {
 }
 
 async function findingsOf(database: Single): Promise<readonly Finding[]> {
-  if (database.kind === 'postgres') return postgresFindings(database)
+  if (database.kind === 'postgres') return [...(await postgresFindings(database)), ...(await poolerFindings(database))]
   if (database.kind === 'redis') return redisFindings(database)
   // The first request of all makes the table, and sets the journal mode.
   await database.rows.load(PROBE)
