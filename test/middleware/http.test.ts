@@ -9,6 +9,7 @@ import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency, isFinal
 import { memoryStore } from 'alonce/memory'
 import type { APIGatewayProxyEventV2 } from 'aws-lambda'
 import { Hono } from 'hono'
+import { timeout } from 'hono/timeout'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
 import { faultyStore } from '../../lib/testing/faulty-store.ts'
@@ -1307,4 +1308,18 @@ test('a body in chunks runs though its signal has aborted: HTTP/1.1 tells of a p
 test('a storeWhen that gives isFinalStatus a member of its status is refused', () => {
   const storeWhen = (response: unknown) => isFinalStatus((response as Response).status)
   expect(() => fetchIdempotency(() => new Response(), { ...options(), storeWhen })).toThrow('It gets the status')
+})
+
+test('docs/guides/http.md: under Hono’s timeout, a response that is made without `c` is stored after the 504', async () => {
+  const provider = Promise.withResolvers<void>()
+  const charge = vi.fn(() => provider.promise.then(() => Response.json({ paid: 5 }, { status: 201 })))
+  const pay = vi.fn(fetchIdempotency((_request: Request) => charge(), options()))
+  const within = (ms: number) => new Hono().post('/payments', timeout(ms), (c) => pay(c.req.raw)).fetch(post())
+  expect((await within(1)).status).toBe(504)
+  await expect.poll(() => charge).toHaveBeenCalled()
+  expect((await within(60_000)).status).toBe(409)
+  provider.resolve()
+  await pay.mock.results[0]?.value
+  const replay = await within(60_000)
+  expect([replay.status, await replay.json(), charge.mock.calls.length]).toEqual([201, { paid: 5 }, 1])
 })

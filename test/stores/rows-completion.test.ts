@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { type Store, withIdempotency } from 'alonce'
+import { acquireLock, type Store, withIdempotency } from 'alonce'
 import { quorumStore } from 'alonce/quorum'
 import { type Rows, rowStore, unanswered } from 'alonce/rows'
 import { expect, test, vi } from 'vitest'
@@ -117,6 +117,16 @@ test('I40 so is one at which rows of your own let their driver’s error out', a
     if (++writes === 2) throw new Error('read ECONNRESET')
   })
   expect(told).toEqual({ value: invoice })
+})
+
+test('and so is the release of a lock', async () => {
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  const acquire = () => world.run(acquireLock({ store: rowStore(rows, { runtime: world.client() }), key: 'account', waitMs: 0 }))
+  const lock = await acquire()
+  vi.spyOn(rows, 'swap').mockRejectedValueOnce(new Error('read ECONNRESET'))
+  await world.run(lock.release())
+  expect((await acquire()).fence).toBeGreaterThan(lock.fence)
 })
 
 test('I33 at the beginning such an error is no outage: it may be a denial', async () => {

@@ -1,6 +1,7 @@
 import { Readable } from 'node:stream'
 import { AlonceError, currentOperation, makeIdempotent, makeLocked, tryAcquireLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
+import { memoryStore } from 'alonce/memory'
 import type { SQSRecord } from 'aws-lambda'
 import { describe, expect, test, vi } from 'vitest'
 import type { LambdaContext } from '../../../lib/lease/invocation.ts'
@@ -276,4 +277,23 @@ describe.each(backends)('records of a batch on $name', (backend) => {
     const consumer = idempotentBatch(() => expect.unreachable(), { store: s.app.store, operation: 'ship', key: () => 'o1' })
     expect(await s.world.run(consumer({ Records: [message('o1')] }, s.lambda(60_000)))).toEqual({ batchItemFailures: [] })
   })
+})
+
+test.each([
+  ['queue', 'api'],
+  ['api', 'queue'],
+] as const)('docs/guides/queues.md: a payment that the %s has made is shared with the %s', async (...order) => {
+  const store = memoryStore()
+  const charge = vi.fn(async (id: string) => `receipt of ${id}`)
+  const pay = makeIdempotent(charge, { store, operation: 'pay', key: (id) => id })
+  const consume = idempotentBatch(() => pay('p1'), { store, operation: 'consume', key: ({ messageId }) => messageId })
+  const entrances = {
+    api: async () => expect(await pay('p1')).toBe('receipt of p1'),
+    queue: async () =>
+      expect(await consume({ Records: [message('m1')] }, { getRemainingTimeInMillis: () => 60_000 })).toEqual({
+        batchItemFailures: [],
+      }),
+  }
+  for (const name of order) await entrances[name]()
+  expect(charge).toHaveBeenCalledOnce()
 })

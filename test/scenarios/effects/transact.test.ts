@@ -93,7 +93,10 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(await s.record('pay', 'p1')).toMatchObject({ status: 'completed', token: expect.any(String) })
   })
 
-  test('I34 DynamoDB no longer knows the token: the record does, and the cancelled transaction counts as ours', async () => {
+  test.each([
+    ['a lost answer', new AlonceError('STORE_UNAVAILABLE', 'lost', { maybeApplied: true })],
+    ['a wrapper’s own error', new Error('Timed out')],
+  ])('I34 DynamoDB no longer knows the token after %s: the record does, and the transaction counts as ours', async (_, error) => {
     const s = await effectsStage()
     const a = s.actor()
     // A refusal of the head and of the item, as after the ten minutes for which DynamoDB remembers.
@@ -102,7 +105,7 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       const { transact } = a.store.transactions as Transactions
       const done = await transact(command, items, given)
       if (++sendings > 1) return done
-      throw new AlonceError('STORE_UNAVAILABLE', `lost after ${done.outcome}`, { maybeApplied: true })
+      throw error
     })
     const call = withIdempotency({ ...options(a), store }, async (operation) => {
       const done = operation.transact([s.accounts.open('alice')], 'opened')

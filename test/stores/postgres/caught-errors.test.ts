@@ -6,6 +6,7 @@ import { postgresStore, postgresTable } from 'alonce/postgres'
 import pg from 'pg'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
+import { statements } from '../../../lib/stores/postgres/sql.ts'
 import { serverMissing, serverUrl } from '../../support/servers.ts'
 
 /** A store whose line can be cut, and a connection with an open transaction. */
@@ -59,9 +60,15 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
     expect(await call.catch(({ code }) => code)).toBe(told)
   })
 
+  const isBalanced = (text: unknown): boolean => /^SELECT(?!.* FOR )/s.test(String(text))
+
+  test('a balancer of reads sends no statement to a replica', () => {
+    expect(Object.values(statements('alonce')).filter(isBalanced)).toEqual([])
+  })
+
   test('behind a balancer of reads, as Pgpool-II is, a guard passes, and one that is refused lets nothing be committed', async () => {
     const { pool, within: primary, options } = await setUp()
-    const query = (text: string, values: unknown[]) => (/^SELECT(?!.* FOR )/s.test(text) ? pool : primary).query(text, values)
+    const query = (text: string, values: unknown[]) => (isBalanced(text) ? pool : primary).query(text, values)
     await withLock({ store: options.store, key: 'account' }, async (lock) => {
       await lock.guard({ within: { query } })
       await primary.query('COMMIT AND CHAIN')
