@@ -76,9 +76,10 @@ const SMALL_ROW = `if r[2] and #r[2] > ${LARGE_BODY} then return {ARGV[#ARGV], n
 const ON_PRIMARY = `redis.call('HDEL', KEYS[1], '')`
 const LOAD = `${LOOK} ${ON_PRIMARY} ${SMALL_ROW}`
 const FETCH = `${LOOK} ${ON_PRIMARY} ${ROW}`
-// A primary that takes no writes still tells its row.
+// A primary that takes no writes still replays. But one without replicas may be deposed: a holder would believe that it has lost.
 const NOT_ON_REPLICA = `local e = redis.pcall('HDEL', KEYS[1], '')
-if type(e) == 'table' and e.err:find('READONLY') then return redis.error_reply('READONLY This is a replica') end`
+local why = type(e) == 'table' and (e.err:match('READONLY') or version ~= '' and e.err:match('NOREPLICAS'))
+if why then return redis.error_reply(why .. ' This server may be behind') end`
 // HSET keeps the time at which the key would have expired before.
 const SWAP = `${LOOK} local version, next, body, purgeAtMs, untilMs = unpack(ARGV)
 if (r[1] or '') ~= version or tonumber(now) > tonumber(untilMs) then ${NOT_ON_REPLICA} ${SMALL_ROW} end

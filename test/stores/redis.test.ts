@@ -179,12 +179,16 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
       ['CONFIG', 'SET', 'min-replicas-to-write', '0'],
     ],
   ])('%s neither writes nor tells what may be old', async (_, [begin = '', ...args], [end = '', ...ends]) => {
+    await rows.swap('done', undefined, { ...row(Date.now()), untilMs: EVER })
     await admin.call(begin, ...args)
     const refused = { code: 'STORE_UNAVAILABLE', maybeApplied: false }
     await expect(rows.swap('replica', undefined, { ...row(Date.now()), untilMs: EVER })).rejects.toMatchObject(refused)
     // A primary that takes no writes still replays.
-    const looked = await rows.swap('replica', 7, { ...row(Date.now()), untilMs: EVER }).catch((error) => error)
+    const looked = await rows.swap('done', undefined, { ...row(Date.now()), untilMs: EVER }).catch((error) => error)
     expect.soft(looked).toMatchObject(begin === 'REPLICAOF' ? refused : { applied: false })
+    // But it may have been deposed, and a holder would take its row for the end of the lease.
+    const held = await rows.swap('replica', 7, { ...row(Date.now()), untilMs: EVER }).catch((error) => error)
+    expect.soft(held).toMatchObject(refused)
     await expect(rows.load('replica')).rejects.toMatchObject(refused)
     await admin.call(end, ...ends)
   })
