@@ -61,7 +61,7 @@ export function idempotent<TEvent = unknown>(
     const begun = await beginOperation(plan, { args: [request.event], context: request.context })
     switch (begun.kind) {
       case 'replay':
-        return answerEarly(request, begun.value)
+        return answerEarly(request, { as: 'returned', value: begun.value })
       case 'rethrow':
         throw begun.error
       case 'unprotected':
@@ -142,7 +142,7 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
     const entered = await enter(settingsFor([request.event], settings), part, request.context)
     switch (entered.as) {
       case 'skipped':
-        return answerEarly(request, undefined)
+        return answerEarly(request, { as: 'never-ran' })
       case 'unprotected':
         return expose(request, 'lock', undefined)
       case 'holder':

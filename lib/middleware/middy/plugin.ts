@@ -1,7 +1,7 @@
 import type middy from '@middy/core'
 import { callable, readable, synchronous } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
-import { isPromise } from '../../events.ts'
+import { callHook, isPromise } from '../../events.ts'
 import { unrejected } from '../../idempotency/options.ts'
 import {
   detachContext,
@@ -18,6 +18,8 @@ import {
 export type PluginConfig = NonNullable<Parameters<typeof middy>[1]>
 
 const HOOKS = ['requestStart', 'beforeHandler', 'requestEnd'] as const
+/** middy calls them between the handler and our ends, and would take their errors for the handler's. */
+const OBSERVERS = ['afterHandler', 'beforeMiddleware', 'afterMiddleware'] as const
 
 /**
  * The safety net under `locked` and `idempotent`, for where middy skips their ends: locks are released, and the operation is
@@ -44,6 +46,7 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
     return turn
   }
   const hooks: PluginConfig = {
+    ...observersOf(config),
     requestStart(request) {
       if (!request) throw configInvalid('config', 'of aloncePlugin needs middy 6.4.5 or later: update @middy/core.')
       isWatching = true
@@ -70,6 +73,11 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
     throw middysTimeout('Another requestStart has taken the place of aloncePlugin’s: pass it to aloncePlugin.')
   }
   return { ...config, ...hooks, timeoutEarlyResponse: answer }
+}
+
+function observersOf(config: PluginConfig): PluginConfig {
+  const given = OBSERVERS.filter((name) => typeof config[name] === 'function')
+  return Object.fromEntries(given.map((name) => [name, (middleware: string) => callHook(name, () => config[name]?.(middleware))]))
 }
 
 function checkHooks(config: PluginConfig): void {
@@ -129,7 +137,9 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
   define(request, 'event', {
     initial: event,
     onGet: () => {
-      if (takeTurn()) trace.handlerCalled = true
+      if (!takeTurn()) return
+      trace.handlerCalled = true
+      trace.failure = undefined
     },
   })
   define(request, 'response', {

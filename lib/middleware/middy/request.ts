@@ -119,11 +119,12 @@ export async function endAll(request: MiddyRequest, ending: Ending): Promise<voi
 }
 
 /**
- * Answers without the handler. middy then skips every `after`, so what was taken earlier in this request is given back here:
- * it was for a handler that never runs.
+ * Answers without the handler. middy then skips every `after`, so what was taken earlier in this request ends here: with the
+ * result of a replay, or given back.
  */
-export async function answerEarly(request: MiddyRequest, value: unknown): Promise<void> {
-  await endAll(request, { as: 'never-ran' })
+export async function answerEarly(request: MiddyRequest, ending: Ending): Promise<void> {
+  const value = ending.as === 'returned' ? ending.value : undefined
+  await endAll(request, ending)
   await cleanUpPowertools(request)
   // Not by returning it: `undefined` is an answer too.
   request.earlyResponse = value

@@ -1,5 +1,5 @@
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { outcome, work } from '../idempotency/stage.ts'
 import { answering, hosts, type MiddyStage, open, payment } from './stage.ts'
 
@@ -49,6 +49,39 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
     expect(await s.holder()).toBeUndefined()
     expect(await s.call(handler, payment('p1'))).toEqual({ replaced: true })
     expect(runs).toBe(1)
+  })
+
+  test('I32 an error that is cleared before the handler is no failure of it', async () => {
+    const s = await open(host)
+    const run = vi.fn(async () => 'paid')
+    const before = (request: object) => void Object.assign(request, { error: null })
+    const handler = chain(s, { inner: { before, after: () => 'replaced' }, run })
+    for (const _ of [1, 2]) expect(await s.call(handler, payment('p1'))).toBe('replaced')
+    expect(run).toHaveBeenCalledOnce()
+  })
+
+  test.each(['afterHandler', 'beforeMiddleware', 'afterMiddleware'])(
+    'I32 a failure of the hook %s repeats nothing',
+    async (name) => {
+      const s = await open(host)
+      using warning = vi.spyOn(process, 'emitWarning').mockReturnValue()
+      const run = vi.fn(async () => 'paid')
+      const plugin = aloncePlugin({ [name]: () => run.mock.calls.length > 0 && performance.measure('handler', 'no such mark') })
+      const handler = chain(s, { plugin, run })
+      for (const _ of [1, 2]) expect(await s.call(handler, payment('p1'))).toBe('paid')
+      expect(run).toHaveBeenCalledOnce()
+      expect(String(warning.mock.calls)).toContain(name)
+    },
+  )
+
+  test('I32 what a second operation in the chain replays is the result of the first', async () => {
+    const s = await open(host)
+    const run = vi.fn(async () => 'paid')
+    const handler = chain(s, { inner: idempotent({ ...s.once, operation: 'click', key: () => 'cart' }), run })
+    for (const id of ['p1', 'p2']) await s.call(handler, payment(id))
+    expect(await s.holder()).toBeUndefined()
+    expect(await s.call(chain(s, { run }), payment('p2'))).toBe('paid')
+    expect(run).toHaveBeenCalledOnce()
   })
 
   test.each([undefined, null])('I32 an inner `after` sets the error to %s: the handler has not failed', async (none) => {
