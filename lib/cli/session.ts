@@ -105,6 +105,8 @@ export class Session {
   }
 
   async #open(byDefault: (() => string) | undefined): Promise<Backend> {
+    const empty = (['namespace', 'region', 'endpoint'] as const).find((name) => this.options[name] === '')
+    if (empty) throw new UsageError(`--${empty} is empty. Give it a value, or leave it out.`)
     // An empty variable is what a deployment makes of a missing value: it does not ask for the default.
     const isNamed = (this.options.table ?? this.host.env['ALONCE_TABLE'] ?? this.host.env['ALONCE_URL']) !== undefined
     const url = this.#url ?? (isNamed ? undefined : byDefault?.())

@@ -256,6 +256,8 @@ describe('the store', () => {
     ['is not guessed: two variables', { ALONCE_URL: unreachable, ALONCE_TABLE: 'shop' }, [], 2, 'both set'],
     ['is not guessed: two options', {}, ['--store', unreachable, '--table', 'shop'], 2, 'two stores'],
     ['has no --region of its own', {}, ['--store', unreachable, '--region', 'eu-central-1'], 2, 'belong to --table'],
+    ['is not guessed: an empty endpoint', {}, ['--table', 'shop', '--endpoint', ''], 2, '--endpoint is empty'],
+    ['is not guessed: an empty namespace', {}, ['--store', unreachable, '--namespace', ''], 2, '--namespace is empty'],
     ['must be known', {}, ['--store', 'mysql://ann:geheim@db'], 2, 'not with "mysql:"'],
     ['can’t be another process’s memory', {}, ['--store', 'memory:'], 2, 'No other process sees it'],
     ['is missing', {}, [], 2, 'ALONCE_URL'],
