@@ -107,11 +107,13 @@ export class AlonceEvents {
 
   #metric(metricName: string, dimensions: { readonly [name: string]: string }, options: MetricOptions): Metric {
     const { namespace, service } = this.source
-    return new Metric({ namespace, metricName, dimensionsMap: { service, ...dimensions }, ...options })
+    return new Metric({ namespace, metricName, ...options, dimensionsMap: { service, ...dimensions, ...options.dimensionsMap } })
   }
 
   /** Metrics Insights has no `OR`, and an alarm can have only one query. So each event has its own metric. */
-  #query(where: string, { period, label, color }: MetricOptions): MathExpression {
+  #query(where: string, { period, label, color, ...others }: MetricOptions): MathExpression {
+    const ignored = (['account', 'region', 'dimensionsMap'] as const).find((name) => others[name] !== undefined)
+    if (ignored) throw configInvalid(ignored, 'does not apply to a query over all operations. Leave it out.')
     const { namespace, service } = this.source
     return new MathExpression({
       expression: `SELECT SUM(AlonceEvents) FROM "${namespace}" WHERE service = '${service}' AND ${where}`,

@@ -8,7 +8,7 @@ import { AlonceTableAccess } from './alonce-table-access.ts'
 import { tableWithKey } from './encryption.ts'
 
 export interface AlonceTableProps {
-  /** Default: CloudFormation chooses it. */
+  /** Default: CloudFormation chooses it. Never add or change it later: the functions would get a new, empty table. */
   readonly tableName?: string | undefined
   /** Your own KMS key. Default: a key that AWS owns, which costs nothing. */
   readonly encryptionKey?: IKey | undefined

@@ -86,7 +86,7 @@ function grant(table: GrantedTable, grantee: IGrantable, { actions, conditions }
 
 /** An imported table may be in another region than the stack. Its ARN names the region. */
 const regionOf = (table: GrantedTable): string =>
-  /^arn:[\w-]+:dynamodb:([\w-]+):/.exec(table.tableArn)?.[1] ?? Stack.of(table).region
+  /^arn:[^:]+:dynamodb:([\w-]+):/.exec(table.tableArn)?.[1] ?? Stack.of(table).region
 
 /** `ForAllValues` also allows requests without any leading key, such as a Scan. `Null` refuses those. */
 function onlyLeadingKeys(patterns: readonly string[]): Conditions {

@@ -4,7 +4,7 @@ import { SnsAction } from 'aws-cdk-lib/aws-cloudwatch-actions'
 import { Role, ServicePrincipal } from 'aws-cdk-lib/aws-iam'
 import { Alias, Key } from 'aws-cdk-lib/aws-kms'
 import { Topic } from 'aws-cdk-lib/aws-sns'
-import { RemovalPolicy, Stack } from 'aws-cdk-lib/core'
+import { Aws, RemovalPolicy, Stack } from 'aws-cdk-lib/core'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceDashboard, AlonceEvents, AlonceTable, type AlonceTableProps } from '../../infra/constructs/index.ts'
 import { actionsOf, policiesOf, resolve } from './cloud.ts'
@@ -149,7 +149,21 @@ describe('AlonceTable', () => {
     })
   })
 
+  test('the key of a table in another region is used from there, though the partition is not known yet', () => {
+    const { stack, template } = stackIn()
+    const encryptionKey = Key.fromKeyArn(stack, 'Key', 'arn:aws:kms:eu-north-1:999999999999:key/k')
+    const tableArn = `arn:${Aws.PARTITION}:dynamodb:eu-north-1:999999999999:table/far`
+    AlonceTable.fromTableAttributes(stack, 'Far', { tableArn, encryptionKey }).grantUse(roleIn(stack))
+    expect(JSON.stringify(grantedTo(template()))).toContain('dynamodb.eu-north-1.amazonaws.com')
+  })
+
+  test('dimensions of your own are added to those of an event', () => {
+    const { dimensions } = eventsOf().metricContention({ dimensionsMap: { stage: 'live' } })
+    expect(dimensions).toEqual({ service: 'payments', kind: 'lock', event: 'held', stage: 'live' })
+  })
+
   const wrong: readonly (readonly [string, () => unknown, RegExp])[] = [
+    ['a query for another region', () => eventsOf().metricLost({ region: 'eu-north-1' }), /"region" does not apply/],
     ['zero units', () => tableWith({ maxWriteRequestUnits: 0 }), /"maxWriteRequestUnits" must be a whole number/],
     ['an empty list of leading keys', () => grantUse([]), /"leadingKeys" is empty/],
     ['a pattern for all namespaces', () => grantUse(['*']), /does not begin with a namespace/],
