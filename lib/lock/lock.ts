@@ -50,7 +50,7 @@ export interface Lock {
   readonly guard: Guard
   /**
    * The input of a lib-dynamodb `Put` or `Update`, so that it is refused once a larger fence has written the item. Works with
-   * a lock of any store.
+   * a lock of any store. Its refusal looks like that of your own condition: `docs/guides/effects.md` tells them apart.
    *
    * It does not protect what you read before: until a newer holder has written the item, a former one still can. If you write what
    * you have computed from a read, claim the item first, or use `guard()`. A `Delete` would take the fence along, so DynamoDB refuses

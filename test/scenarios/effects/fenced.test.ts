@@ -151,6 +151,41 @@ describe.skipIf(dynamodbMissing)('a fenced write', () => {
     },
   )
 
+  test('L39 the item in the error tells a refused fence from the application’s own condition', async () => {
+    const s = await setting()
+    const { old, lock } = await takeover(s)
+    const book = (holder: Lock, id: string) => {
+      const write = holder.fenced({
+        TableName: s.accounts.TableName,
+        Key: s.accounts.key('alice'),
+        UpdateExpression: `SET ${id} = :paid`,
+        ConditionExpression: `attribute_not_exists(${id})`,
+        ExpressionAttributeValues: { ':paid': true },
+        ReturnValuesOnConditionCheckFailure: 'ALL_OLD' as const,
+      })
+      return s.send(new UpdateCommand(write)).then(
+        () => 'booked',
+        (error) => (Number(error.Item?.fence?.N) > holder.fence ? 'taken over' : 'booked before'),
+      )
+    }
+    expect([await book(lock, 'p1'), await book(lock, 'p1'), await book(old, 'p2')]).toEqual([
+      'booked',
+      'booked before',
+      'taken over',
+    ])
+  })
+
+  test('under permits the latest holder fences the others off, and guard() does not', async () => {
+    const s = await setting()
+    const permit = () => s.world.run(acquireLock({ store: s.actor().store, key: 'pool', limit: 2 }))
+    const [first, second] = [await permit(), await permit()]
+    const Put = { TableName: s.accounts.TableName, Item: { ...s.accounts.key('alice'), cents: 5 } }
+    await s.send(new PutCommand(second.fenced(Put)))
+    await expect(s.send(new PutCommand(first.fenced(Put)))).rejects.toMatchObject({ name: 'ConditionalCheckFailedException' })
+    await s.send(new TransactWriteCommand({ TransactItems: [first.guard(), s.accounts.add('alice', 2)] }))
+    expect(await s.accounts.read('alice')).toMatchObject({ cents: 7 })
+  })
+
   test('it holds together with the application’s own condition and names', async () => {
     const s = await setting()
     const lock = await s.acquire(s.actor())
