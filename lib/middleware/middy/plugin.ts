@@ -66,8 +66,9 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
       }
     },
   }
-  const { timeoutEarlyResponse } = config
-  if (!timeoutEarlyResponse) return { ...config, ...hooks }
+  // An `undefined` would take the place of middy's default, and its time-out would look like the handler's error.
+  const { timeoutEarlyResponse, ...others } = config
+  if (!timeoutEarlyResponse) return { ...others, ...hooks }
   const answer = (): EarlyTimeout => {
     if (isWatching) return marked(timeoutEarlyResponse)
     throw middysTimeout('Another requestStart has taken the place of aloncePlugin’s: pass it to aloncePlugin.')

@@ -38,6 +38,7 @@ describe.each(hosts)('middy’s early time-out on $name under middy $major', (ho
   test.each([
     ['without', () => ({})],
     ['with', aloncePlugin],
+    ['with an undefined timeoutEarlyResponse in', () => aloncePlugin({ timeoutEarlyResponse: undefined as never })],
   ])(
     'L2 the handler still runs, %s the plugin: timers stop, signals abort, the leases end by themselves',
     async (_with, plugin) => {
