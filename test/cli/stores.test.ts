@@ -11,6 +11,7 @@ import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
 import type { Finding } from '../../lib/cli/backend.ts'
 import type { CliHost } from '../../lib/cli/host.ts'
 import { alonce } from '../../lib/cli/program.ts'
+import { redisFindings } from '../../lib/cli/rows/redis.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
 import { acquireLock, type CrashedAttempt, withIdempotency, withLock } from '../../lib/index.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
@@ -405,6 +406,50 @@ describe('doctor finds what is wrong', () => {
     const redis = await startRedis(['--rename-command', 'PERSIST', 'KEEP'])
     onTestFinished(() => redis.stop())
     expect(await wrongWith(redis.url)).toMatchObject({ 'redis.permissions': { found: expect.stringContaining('not checked') } })
+  })
+
+  test.skipIf(serverMissing('redis')).each([
+    ['off', '+@all', 'error'],
+    ['on nopass ~cache:* +@all', '+@all', 'error'],
+    ['off', '+@all -acl', 'warning'],
+    ['off ~alonce:* +hset +persist +pexpireat', '+@all', undefined],
+  ])('Redis: the default user is "%s", and ours has "%s"', async (theirs, ours, severity) => {
+    const redis = await startRedis(`--user default ${theirs} --user app on >pw ~* ${ours}`.split(' '))
+    onTestFinished(() => redis.stop())
+    const url = redis.url.replace('//', '//app:pw@')
+    const pay = async (receipt: string) => {
+      await using store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
+      return await withIdempotency({ store, operation: 'pay', key: 'p1' }, () => receipt)
+    }
+    const finding = (await wrongWith(url))['redis.default-user']
+    await pay('first')
+    await redis.kill()
+    await redis.start()
+    // Not every version forgets.
+    const isForgotten = (await pay('second')) === 'second'
+    expect(finding?.severity).toBe(isForgotten ? severity : undefined)
+    expect(isForgotten && !severity).toBe(false)
+  })
+
+  test.each([
+    ['redis_version:8.8.0', '4', true],
+    ['redis_version:8.8.0', '1', false],
+    ['redis_version:7.2.4\nvalkey_version:9.1.0', '4', false],
+  ])('Redis: %j with %s io-threads', async (info, threads, isTold) => {
+    // Debian has no such server.
+    const sendCommand = async ([command, , name]: string[]) =>
+      command === 'INFO' ? info : name === 'io-threads' ? [name, threads] : ''
+    const findings = await redisFindings({ client: { sendCommand } } as never)
+    expect(findings.some(({ check }) => check === 'redis.io-threads')).toBe(isTold)
+  })
+
+  test.skipIf(serverMissing('redis'))('Redis: no append-only file, also if the clock can’t be read', async () => {
+    const redis = await startRedis(['--appendonly', 'no', '--rename-command', 'TIME', 'CLOCK'])
+    onTestFinished(() => redis.stop())
+    expect(await wrongWith(redis.url)).toMatchObject({
+      'redis.server': { severity: 'error' },
+      'redis.appendfsync': { remedy: expect.stringMatching(/appendonly yes; wait.*command line/) },
+    })
   })
 
   test.skipIf(serverMissing('redis'))('Redis: no fsync during a rewrite', async () => {

@@ -26,15 +26,17 @@ type Single = Exclude<Database, { readonly kind: 'quorum' }>
 
 async function findingsOrFailure(database: Single): Promise<readonly Finding[]> {
   const { kind } = database
+  let findings: readonly Finding[] = []
   try {
-    const findings = await findingsOf(database)
+    findings = await findingsOf(database)
     // A file has this machine's clock; and what is wrong with the table has been said.
     if (kind === 'sqlite' || findings.some(({ severity }) => severity === 'error')) return findings
     return [...findings, await clockFinding(database)]
   } catch (error) {
     const found = withoutArguments(error instanceof Error ? error.message : String(error))
     const remedy = isAlonceError(error) ? undefined : 'Check the URL and the network.'
-    return [{ check: `${kind}.server`, severity: 'error', found, remedy }]
+    const check = `${kind}.server`
+    return [{ check, severity: 'error', found, remedy }, ...findings.filter((other) => other.check !== check)]
   }
 }
 

@@ -12,7 +12,40 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
   const fsync = await setting('appendfsync')
   const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
   if ((await setting('replica-read-only')) === 'no') all.push(writableReplica(info))
-  return [...all, ...fullMemory(info), ...(await permissions(redis))]
+  if (isFrom(info, '8.2') && Number(await setting('io-threads')) > 1) all.push(THREADS)
+  return [...all, ...fullMemory(info), ...(await defaultUser(redis, info)), ...(await permissions(redis))]
+}
+
+/** Every Valkey calls itself Redis 7.2. */
+const isFrom = (info: Info, version: string): boolean =>
+  (info.get('redis_version') ?? '').localeCompare(version, 'en', { numeric: true }) >= 0
+
+const THREADS: Finding = {
+  check: 'redis.io-threads',
+  severity: 'warning',
+  found: 'with io-threads, this version may acknowledge a write before it is on disk: after a crash, a lock can be granted twice',
+  remedy: 'Start it with io-threads 1.',
+}
+
+/** The writes of a script are a transaction in the append-only file, and those are loaded with this user's rights (redis/redis#14541). */
+async function defaultUser({ client, prefix = 'alonce:' }: Redis, info: Info): Promise<readonly Finding[]> {
+  if (info.get('aof_enabled') !== '1' || !isFrom(info, '7') || isFrom(info, '8.6')) return []
+  const check = 'redis.default-user'
+  const found = `the user "default" may not write ${prefix}*, even an orderly restart forgets locks and results`
+  const remedy = `Before the next restart, give it "~${prefix}* +hset +persist +pexpireat" where the server reads its users. It may stay "off".`
+  try {
+    for (const write of [
+      ['HSET', prefix, '', ''],
+      ['PERSIST', prefix],
+      ['PEXPIREAT', prefix, '0'],
+    ])
+      if (String(await client.sendCommand(['ACL', 'DRYRUN', 'default', ...write])) !== 'OK')
+        return [{ check, severity: 'error', found: `since ${found}`, remedy }]
+    return []
+  } catch (error) {
+    const severity = String(error).includes('NOPERM') ? 'warning' : 'note'
+    return [{ check, severity, found: `not checked, for that takes ACL|DRYRUN: if ${found}`, remedy }]
+  }
 }
 
 /** The commands that only a write needs, and that the user lacks. Redis tells that from version 7 on. */
@@ -90,7 +123,10 @@ function durability(info: Info, fsync: string | undefined, notOnRewrite: string 
     found: isLogged
       ? `appendfsync is "${fsync}": a crash forgets the last writes, and a lock can be granted twice`
       : 'there is no append-only file: a restart forgets locks and results',
-    remedy: forGood(info, 'CONFIG SET appendonly yes; CONFIG SET appendfsync always'),
+    remedy: forGood(
+      info,
+      `CONFIG SET appendfsync always${isLogged ? '' : '; CONFIG SET appendonly yes; wait until alonce doctor passes this check'}`,
+    ),
   }
 }
 
