@@ -20,6 +20,7 @@ export type PluginConfig = NonNullable<Parameters<typeof middy>[1]>
 const HOOKS = ['requestStart', 'beforeHandler', 'requestEnd'] as const
 /** middy calls them between the handler and our ends, and would take their errors for the handler's. */
 const OBSERVERS = ['afterHandler', 'beforeMiddleware', 'afterMiddleware'] as const
+const OUR_ENDS = /^(idempotent|locked)MiddlewareAfter$/
 
 /**
  * The safety net under `locked` and `idempotent`, for where middy skips their ends: locks are released, and the operation is
@@ -78,7 +79,12 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
 
 function observersOf(config: PluginConfig): PluginConfig {
   const given = OBSERVERS.filter((name) => typeof config[name] === 'function')
-  return Object.fromEntries(given.map((name) => [name, (middleware: string) => callHook(name, () => config[name]?.(middleware))]))
+  const guarded = (name: (typeof OBSERVERS)[number]) => (middleware: string) => {
+    const hook = (): unknown => config[name]?.(middleware)
+    // Before the handler, an error may be meant to stop the request.
+    return name === 'afterHandler' || OUR_ENDS.test(middleware) ? callHook(name, hook) : hook()
+  }
+  return Object.fromEntries(given.map((name) => [name, guarded(name)]))
 }
 
 function checkHooks(config: PluginConfig): void {

@@ -67,12 +67,18 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
       using warning = vi.spyOn(process, 'emitWarning').mockReturnValue()
       const run = vi.fn(async () => 'paid')
       const plugin = aloncePlugin({ [name]: () => run.mock.calls.length > 0 && performance.measure('handler', 'no such mark') })
-      const handler = chain(s, { plugin, run })
-      for (const _ of [1, 2]) expect(await s.call(handler, payment('p1'))).toBe('paid')
+      for (const handler of [chain(s, { plugin, run }), chain(s, { run })])
+        expect(await s.call(handler, payment('p1'))).toBe('paid')
       expect(run).toHaveBeenCalledOnce()
       expect(String(warning.mock.calls)).toContain(name)
     },
   )
+
+  test('I32 a hook that throws before the handler stops the request', async () => {
+    const s = await open(host)
+    const plugin = aloncePlugin({ beforeMiddleware: () => expect.unreachable('shutting down') })
+    await expect(s.call(chain(s, { plugin }), payment('p1'))).rejects.toThrow('shutting down')
+  })
 
   test('I32 what a second operation in the chain replays is the result of the first', async () => {
     const s = await open(host)
