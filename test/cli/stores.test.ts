@@ -335,7 +335,7 @@ describe('doctor finds what is wrong', () => {
     const [username, client] = [name(), new pg.Pool({ connectionString: serverUrl('postgres') })]
     onTestFinished(() => client.end())
     await client.query(`CREATE ROLE ${username} LOGIN CONNECTION LIMIT 1`)
-    const wrong = await wrongWith(Object.assign(new URL(serverUrl('postgres')), { username }).href)
+    const wrong = await wrongWith(Object.assign(new URL(serverUrl('postgres')), { username, search: `table=${username}` }).href)
     expect(wrong['postgres.connections']).toMatchObject({ severity: 'warning', found: expect.stringContaining('second') })
     expect(wrong).not.toHaveProperty(['postgres.server'])
   })
@@ -412,11 +412,11 @@ describe('doctor finds what is wrong', () => {
     ['off', '+@all', 'error'],
     ['on nopass ~cache:* +@all', '+@all', 'error'],
     ['off', '+@all -acl', 'warning'],
-    ['off ~alonce:* +hset +persist +pexpireat', '+@all', undefined],
+    ['off ~alonce:* +select +hset +persist +pexpireat', '+@all', undefined],
   ])('Redis: the default user is "%s", and ours has "%s"', async (theirs, ours, severity) => {
     const redis = await startRedis(`--user default ${theirs} --user app on >pw ~* ${ours}`.split(' '))
     onTestFinished(() => redis.stop())
-    const url = redis.url.replace('//', '//app:pw@')
+    const url = `${redis.url.replace('//', '//app:pw@')}/3`
     const pay = async (receipt: string) => {
       await using store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
       return await withIdempotency({ store, operation: 'pay', key: 'p1' }, () => receipt)
@@ -441,6 +441,13 @@ describe('doctor finds what is wrong', () => {
       command === 'INFO' ? info : name === 'io-threads' ? [name, threads] : ''
     const findings = await redisFindings({ client: { sendCommand } } as never)
     expect(findings.some(({ check }) => check === 'redis.io-threads')).toBe(isTold)
+  })
+
+  test('Redis: a default user without SELECT, for which 7.4 loads records into another database', async () => {
+    const sendCommand = async (parts: string[]) =>
+      parts[0] === 'INFO' ? 'redis_version:7.4.7\naof_enabled:1' : parts.includes('SELECT') ? 'no permissions' : 'OK'
+    const findings = await redisFindings({ client: { sendCommand } } as never)
+    expect(findings).toContainEqual(expect.objectContaining({ check: 'redis.default-user', severity: 'error' }))
   })
 
   test.skipIf(serverMissing('redis'))('Redis: no append-only file, also if the clock can’t be read', async () => {

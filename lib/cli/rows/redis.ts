@@ -31,10 +31,11 @@ const THREADS: Finding = {
 async function defaultUser({ client, prefix = 'alonce:' }: Redis, info: Info): Promise<readonly Finding[]> {
   if (info.get('aof_enabled') !== '1' || !isFrom(info, '7') || isFrom(info, '8.6')) return []
   const check = 'redis.default-user'
-  const found = `the user "default" may not write ${prefix}*, even an orderly restart forgets locks and results`
-  const remedy = `Before the next restart, give it "~${prefix}* +hset +persist +pexpireat" where the server reads its users. It may stay "off".`
+  const found = `the user "default" lacks a right for writing ${prefix}*, even an orderly restart can forget locks and results`
+  const remedy = `Before the next restart, give it "+select +hset +persist +pexpireat" where the server reads its users, and "~${prefix}*" unless it has "~*". Turn it "off" once no client needs it.`
   try {
     for (const write of [
+      ['SELECT', '0'],
       ['HSET', prefix, '', ''],
       ['PERSIST', prefix],
       ['PEXPIREAT', prefix, '0'],
