@@ -2,10 +2,10 @@ import { refuseUnknown, shortText } from '../check.ts'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { exactly } from '../records/time.ts'
 import { systemDefer, systemRuntime } from '../runtime.ts'
+import { FETCH, LARGE, LOAD, rowIn, SWAP, textOf } from './redis-scripts.ts'
 import { slotOf } from './redis-slot.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import {
-  LARGE_BODY,
   type ListRows,
   type NextRow,
   type Row,
@@ -63,29 +63,8 @@ export function redisStore({ client, prefix, ...options }: RedisStoreOptions): S
 /** The rows alone, for a quorum. @throws AlonceError `CONFIG_INVALID` */
 export function redisRows(options: RedisOptions): Rows {
   refuseUnknown(options, 'redisRows', ['client', 'prefix'])
-  return new HashRows(options.client, shortText('prefix', options.prefix, 200) ?? 'alonce:')
+  return new RedisRows(options.client, shortText('prefix', options.prefix, 200) ?? 'alonce:')
 }
-
-const LOOK = `local t = redis.call('TIME') local now = t[1] .. string.format('%03d', math.floor(t[2] / 1000))
-local r = redis.call('HMGET', KEYS[1], 'version', 'body', 'purgeAtMs')`
-/** In place of `applied`: nothing was written, and the row is to be fetched by itself. */
-const LARGE = 2
-const ROW = 'return {ARGV[#ARGV], now, 0, r[1], r[2], r[3]}'
-const SMALL_ROW = `if r[2] and #r[2] > ${LARGE_BODY} then return {ARGV[#ARGV], now, ${LARGE}, r[1]} end ${ROW}`
-// A replica may be behind, and refuses a write even if there is nothing to delete.
-const ON_PRIMARY = `redis.call('HDEL', KEYS[1], '')`
-const LOAD = `${LOOK} ${ON_PRIMARY} ${SMALL_ROW}`
-const FETCH = `${LOOK} ${ON_PRIMARY} ${ROW}`
-// A primary that takes no writes still replays. But one without replicas may be deposed: a holder would believe that it has lost.
-const NOT_ON_REPLICA = `local e = redis.pcall('HDEL', KEYS[1], '')
-local why = type(e) == 'table' and (e.err:match('READONLY') or version ~= '' and e.err:match('NOREPLICAS'))
-if why then return redis.error_reply(why .. ' This server may be behind') end`
-// HSET keeps the time at which the key would have expired before.
-const SWAP = `${LOOK} local version, next, body, purgeAtMs, untilMs = unpack(ARGV)
-if (r[1] or '') ~= version or tonumber(now) > tonumber(untilMs) then ${NOT_ON_REPLICA} ${SMALL_ROW} end
-redis.call('HSET', KEYS[1], 'version', next, 'body', body, 'purgeAtMs', purgeAtMs)
-if purgeAtMs == '' then redis.call('PERSIST', KEYS[1]) else redis.call('PEXPIREAT', KEYS[1], purgeAtMs) end
-return {ARGV[#ARGV], now, 1}`
 
 interface Connection {
   /** The client's own, by which applications keep apart. `evaluate` puts it before the key. */
@@ -101,8 +80,8 @@ type Answer = Seen & { readonly applied: boolean }
 /** What Redis says of a large row in its place. */
 type Told = Pick<Seen, 'now'> & Pick<Row, 'version'>
 
-/** One hash for each key, which Redis deletes by itself. */
-class HashRows implements Rows {
+/** One string for each key, which Redis deletes by itself. */
+class RedisRows implements Rows {
   readonly name = 'redis'
   readonly followsCaller = false
   readonly #client: RedisOptions['client']
@@ -137,7 +116,7 @@ class HashRows implements Rows {
 
   async swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
     const before = this.#connection.sockets()
-    const answer = await this.#run(SWAP, key, [version ?? '', next.version, next.body, next.purgeAtMs ?? '', next.untilMs])
+    const answer = await this.#run(SWAP, key, [version ?? '', textOf(next), next.purgeAtMs ?? '', next.untilMs])
     if (answer.applied) return { ...answer, row: next }
     const after = this.#connection.sockets()
     const isSame = before.length === after.length && before.every((socket, index) => socket === after[index])
@@ -174,9 +153,9 @@ class HashRows implements Rows {
     // A client may lose count of its answers when a connection breaks within one, and hand each request that of another.
     if (!Array.isArray(answer) || String(answer[0]) !== tag)
       throw unanswered('redis', new Error('The client has given the answer to another request'), true)
-    const [, now, applied, version, body, purgeAtMs]: readonly unknown[] = answer
-    if (Number(applied) === LARGE) return this.#large(key, { version: Number(version), now: exactly(Number(now)) }, ahead)
-    const row = version ? { version: Number(version), body: String(body), purgeAtMs: Number(purgeAtMs) || undefined } : undefined
+    const [, now, applied, found]: readonly unknown[] = answer
+    if (Number(applied) === LARGE) return this.#large(key, { version: Number(found), now: exactly(Number(now)) }, ahead)
+    const row = found ? rowIn(String(found)) : undefined
     return { row, now: exactly(Number(now)), applied: Number(applied) === 1 }
   }
 
@@ -254,6 +233,11 @@ function failure(error: unknown): AlonceError {
     return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
   if (/DB index|SELECT is not allowed|unknown command/.test(message))
     return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
+  if (message.startsWith('WRONGTYPE '))
+    return new AlonceError(
+      'STORE_SCHEMA',
+      'Redis has something under our prefix that is no record. Find the program that has written it.',
+    )
   // It may pass: after a failover, the next connection leads to the new primary.
   if (message.startsWith('MOVED ')) return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause, retryAfterMs: 1000 })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.

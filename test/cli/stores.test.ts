@@ -17,9 +17,11 @@ import { acquireLock, type CrashedAttempt, withIdempotency, withLock } from '../
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
+import { redisRows } from '../../lib/stores/redis.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { startPgBouncer, startPostgres, startRedis } from '../../scripts/servers.ts'
 import { embedded } from '../server/running.ts'
+import { EVER } from '../support/memory-rows.ts'
 import { serverMissing, serverUrl } from '../support/servers.ts'
 import { PROGRAM, until } from './command-line.ts'
 
@@ -395,38 +397,42 @@ describe('doctor finds what is wrong', () => {
   })
 
   test.skipIf(serverMissing('redis'))('Redis: a user who may not do all that a write takes', async () => {
-    const redis = await startRedis(['--user', 'default', 'on', 'nopass', '~shop:*', '+@all', '-persist'])
+    const redis = await startRedis(['--user', 'default', 'on', 'nopass', '~shop:*', '+@all', '-renamenx'])
     onTestFinished(() => redis.stop())
     expect(await wrongWith(`${redis.url}?prefix=shop:`)).toMatchObject({
-      'redis.permissions': { found: 'this user may not run PERSIST on shop:*' },
+      'redis.permissions': { found: 'this user may not run RENAMENX on shop:*' },
     })
   })
 
   test.skipIf(serverMissing('redis'))('Redis: permissions that can’t be asked for', async () => {
-    const redis = await startRedis(['--rename-command', 'PERSIST', 'KEEP'])
+    const redis = await startRedis(['--rename-command', 'RENAMENX', 'KEEP'])
     onTestFinished(() => redis.stop())
     expect(await wrongWith(redis.url)).toMatchObject({ 'redis.permissions': { found: expect.stringContaining('not checked') } })
   })
 
   test.skipIf(serverMissing('redis')).each([
-    ['off', '+@all', 'error'],
-    ['on nopass ~cache:* +@all', '+@all', 'error'],
-    ['off', '+@all -acl', 'warning'],
-    ['off ~alonce:* +select +hset +persist +pexpireat', '+@all', undefined],
+    ['off', '+@all', 'warning'],
+    ['on nopass ~cache:* +@all', '+@all', 'warning'],
+    ['off', '+@all -acl', 'note'],
+    ['off ~alonce:* +select +set', '+@all', undefined],
   ])('Redis: the default user is "%s", and ours has "%s"', async (theirs, ours, severity) => {
-    const redis = await startRedis(`--user default ${theirs} --user app on >pw ~* ${ours}`.split(' '))
+    const redis = await startRedis(`--enable-debug-command yes --user default ${theirs} --user app on >pw ~* ${ours}`.split(' '))
     onTestFinished(() => redis.stop())
     const url = `${redis.url.replace('//', '//app:pw@')}/3`
-    const pay = async (receipt: string) => {
-      await using store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
-      return await withIdempotency({ store, operation: 'pay', key: 'p1' }, () => receipt)
-    }
+    const client = new Redis(url, { maxRetriesPerRequest: null }).on('error', () => undefined)
+    onTestFinished(() => client.disconnect())
+    const rows = redisRows({ client })
+    const write = (purgeAtMs?: number) => rows.swap('k', undefined, { version: 1, body: '', purgeAtMs, untilMs: EVER })
     const finding = (await wrongWith(url))['redis.default-user']
-    await pay('first')
+    // The second write deletes the expired row, and Redis logs both as a transaction.
+    await client.call('DEBUG', 'SET-ACTIVE-EXPIRE', '0')
+    await write(1)
+    await client.call('DEBUG', 'SLEEP', '0.01')
+    expect(await write()).toMatchObject({ applied: true })
     await redis.kill()
     await redis.start()
     // Not every version forgets.
-    const isForgotten = (await pay('second')) === 'second'
+    const isForgotten = !(await rows.load('k')).row
     expect(finding?.severity).toBe(isForgotten ? severity : undefined)
     expect(isForgotten && !severity).toBe(false)
   })
@@ -447,7 +453,7 @@ describe('doctor finds what is wrong', () => {
     const sendCommand = async (parts: string[]) =>
       parts[0] === 'INFO' ? 'redis_version:7.4.7\naof_enabled:1' : parts.includes('SELECT') ? 'no permissions' : 'OK'
     const findings = await redisFindings({ client: { sendCommand } } as never)
-    expect(findings).toContainEqual(expect.objectContaining({ check: 'redis.default-user', severity: 'error' }))
+    expect(findings).toContainEqual(expect.objectContaining({ check: 'redis.default-user', severity: 'warning' }))
   })
 
   test.skipIf(serverMissing('redis'))('Redis: no append-only file, also if the clock can’t be read', async () => {

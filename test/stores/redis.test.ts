@@ -10,7 +10,7 @@ import {
   createMultiDbClientPool,
   createSentinel,
 } from 'redis'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { type RedisOptions, redisRows, redisStore } from '../../lib/stores/redis.ts'
@@ -92,6 +92,23 @@ test.skipIf(missing)('I11 a large row is read again after a copy that the client
   expect([copies, ...seen.map((one) => one.row)]).toEqual([2, large, large, large])
 })
 
+// Needs Redis.
+test.skipIf(missing).each(['off', 'on nopass ~cache:* +@all'])(
+  'I1 a result survives a restart if the default user is "%s"',
+  async (rights) => {
+    const redis = await startRedis(`--user default ${rights} --user app on >pw ~* +@all`.split(' '))
+    onTestFinished(() => redis.stop())
+    const pay = (receipt: string) => {
+      const client = quiet(new Redis(`${redis.url.replace('//', '//app:pw@')}/3`, { retryStrategy: () => null }))
+      return withIdempotency({ store: redisStore({ client, ...PATIENT }), operation: 'pay', key: 'p1' }, () => receipt)
+    }
+    await pay('first')
+    await redis.kill()
+    await redis.start()
+    expect(await pay('second')).toBe('first')
+  },
+)
+
 describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name, connect) => {
   let client: RedisOptions['client']
   let rows: Rows
@@ -153,10 +170,47 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
   test('Redis deletes a row in its time, and not if the last write wants it kept', async () => {
     const now = Date.now()
     await rows.swap('expires', undefined, { ...row(now, now + 60_000), untilMs: EVER })
-    expect(await admin.pexpiretime(`${name}:expires`)).toBe(now + 60_000)
+    expect(Math.abs((await admin.pexpiretime(`${name}:expires`)) - now - 60_000)).toBeLessThanOrEqual(Date.now() - now + 1)
     await rows.swap('expires', now, { ...row(now + 1), untilMs: EVER })
     expect(await admin.pttl(`${name}:expires`)).toBe(-1)
     expect((await rows.load('expires')).row).toEqual(row(now + 1))
+  })
+
+  test.each([1, 8.64e15])('a row may be due at %i', async (purgeAtMs) => {
+    expect(await rows.swap(`due-${purgeAtMs}`, undefined, { ...row(1, purgeAtMs), untilMs: EVER })).toMatchObject({
+      applied: true,
+    })
+  })
+
+  test.each([undefined, 8e12])('a row that an earlier version has kept as a hash still counts, due at %s', async (purgeAtMs) => {
+    const [key, old] = [`hash-${purgeAtMs}`, row(7, purgeAtMs)]
+    await admin.hset(`${name}:${key}`, { ...old, purgeAtMs: purgeAtMs ?? '' })
+    expect((await rows.load(key)).row).toEqual(old)
+    expect(await rows.swap(key, undefined, { ...row(8), untilMs: EVER })).toMatchObject({ applied: false, row: old })
+    await rows.swap(key, 7, { ...row(8), untilMs: EVER })
+    expect((await rows.load(key)).row).toEqual(row(8))
+  })
+
+  test.each([
+    ['SET', ''],
+    ['SET', '12'],
+    ['RPUSH', 'x'],
+    ['HSET', 'a', 'b'],
+  ])('what another program has put there stays: %s %j', async (command, ...args) => {
+    const key = `foreign-${command}${args}`
+    await admin.call(command, `${name}:${key}`, ...args)
+    const before = await admin.dump(`${name}:${key}`)
+    await expect(rows.swap(key, undefined, { ...row(1), untilMs: EVER })).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
+    expect(await admin.dump(`${name}:${key}`)).toBe(before)
+  })
+
+  test('reading a row changes nothing, and counts as no error', async () => {
+    const counts = async () => (await admin.info()).match(/(rdb_changes_since_last_save|total_error_replies):\d+/g)
+    await rows.swap('read', undefined, { ...row(1), untilMs: EVER })
+    await admin.del(`${name}:due-1`)
+    const before = await counts()
+    await Promise.all([rows.load('read'), rows.load('none'), rows.swap('read', undefined, { ...row(2), untilMs: EVER })])
+    expect([before?.length, await counts()]).toEqual([2, before])
   })
 
   test('lists every row whose key begins so, and no other', async () => {

@@ -27,41 +27,41 @@ const THREADS: Finding = {
   remedy: 'Start it with io-threads 1.',
 }
 
-/** The writes of a script are a transaction in the append-only file, and those are loaded with this user's rights (redis/redis#14541). */
+/**
+ * Transactions in the append-only file are loaded with this user's rights (redis/redis#14541). Our write is in one if it meets a row that
+ * has just expired, and it depends on the SELECT in those of others.
+ */
 async function defaultUser({ client, prefix = 'alonce:' }: Redis, info: Info): Promise<readonly Finding[]> {
   if (info.get('aof_enabled') !== '1' || !isFrom(info, '7') || isFrom(info, '8.6')) return []
   const check = 'redis.default-user'
-  const found = `the user "default" lacks a right for writing ${prefix}*, even an orderly restart can forget locks and results`
-  const remedy = `Before the next restart, give it "+select +hset +persist +pexpireat" where the server reads its users, and "~${prefix}*" unless it has "~*". Turn it "off" once no client needs it.`
+  const found = `the user "default" lacks a right for writing ${prefix}*, a restart can forget some locks and results`
+  const remedy = `Before the next restart, give it "+select +set" where the server reads its users, and "~${prefix}*" unless it has "~*". Turn it "off" once no client needs it.`
   try {
     for (const write of [
       ['SELECT', '0'],
-      ['HSET', prefix, '', ''],
-      ['PERSIST', prefix],
-      ['PEXPIREAT', prefix, '0'],
+      ['SET', prefix, ''],
     ])
       if (String(await client.sendCommand(['ACL', 'DRYRUN', 'default', ...write])) !== 'OK')
-        return [{ check, severity: 'error', found: `since ${found}`, remedy }]
+        return [{ check, severity: 'warning', found: `since ${found}`, remedy }]
     return []
-  } catch (error) {
-    const severity = String(error).includes('NOPERM') ? 'warning' : 'note'
-    return [{ check, severity, found: `not checked, for that takes ACL|DRYRUN: if ${found}`, remedy }]
+  } catch {
+    return [{ check, severity: 'note', found: `not checked, for that takes ACL|DRYRUN: if ${found}`, remedy }]
   }
 }
 
-/** The commands that only a write needs, and that the user lacks. Redis tells that from version 7 on. */
+/** The commands that only a row needs, and that the user lacks. Redis tells that from version 7 on. No key: it may be another shard's. */
 const DENIED = `local denied = {}
-for _, command in ipairs({{'HSET', KEYS[1], '', ''}, {'PERSIST', KEYS[1]}, {'PEXPIREAT', KEYS[1], '0'}}) do
+for _, command in ipairs({{'GET', ARGV[1]}, {'SET', ARGV[1], ''}, {'RENAMENX', ARGV[1], ARGV[1]}}) do
   if not redis.acl_check_cmd(unpack(command)) then table.insert(denied, command[1]) end
 end
 return table.concat(denied, ', ')`
 
 async function permissions({ client, prefix = 'alonce:' }: Redis): Promise<readonly Finding[]> {
   const check = 'redis.permissions'
-  const denied = await client.sendCommand(['EVAL', DENIED, '1', prefix]).then(String, () => undefined)
+  const denied = await client.sendCommand(['EVAL', DENIED, '0', prefix]).then(String, () => undefined)
   if (denied === '') return []
   if (denied === undefined) {
-    const remedy = 'An application’s user needs HSET, PERSIST and PEXPIREAT too.'
+    const remedy = 'An application’s user needs GET, SET and RENAMENX too.'
     return [{ check, severity: 'note', found: 'not checked: this server does not tell them', remedy }]
   }
   const found = `this user may not run ${denied} on ${prefix}*`

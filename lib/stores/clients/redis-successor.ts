@@ -1,14 +1,12 @@
 import { systemClock } from '../../runtime.ts'
 import type { NodeRedis } from '../redis.ts'
+import { PROBE } from '../redis-scripts.ts'
 import type { Connected } from './connected.ts'
 
 type Connection = Connected<NodeRedis>
 
 /** Every refusal begins with a word in capitals. Not that of a password, nor those after which the client connects anew by itself. */
 const SICK = /^(?!WRONGPASS|READONLY|MASTERDOWN|MOVED)[A-Z]+ /
-
-/** Changes nothing. A replica refuses it, and so do most primaries that are sick. */
-const PROBE = `redis.call('HDEL', KEYS[1], '')`
 
 /** In time-outs. One large result makes all answers late for a while. */
 const LATE_PATIENCE = 5
