@@ -2,7 +2,7 @@ import { createRequire } from 'node:module'
 import { compileFunction } from 'node:vm'
 import { gzipSync } from 'node:zlib'
 import { build } from 'esbuild'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { AS_DEPLOYED } from '../../bench/parts/size.ts'
 
 /** From the sources, as a function is deployed; and which files of `lib/` have left something in it. */
@@ -36,15 +36,31 @@ test.each([
   expect(saved).toBeLessThan(7000)
 })
 
-test('a large result is stored where import() does not work, as in a snapshot or a cache of bytecode', async () => {
-  const contents = `import { withIdempotency } from 'alonce'; import { memoryStore } from 'alonce/memory'
-    const options = { store: memoryStore(), operation: 'pay', key: 1 }
-    export const told = withIdempotency(options, () => 'a'.repeat(5000)).then(() => withIdempotency(options, () => 'ran again'))`
+/** Runs the bundle. */
+async function toldBy(contents: string): Promise<unknown> {
   const stdin = { contents, resolveDir: import.meta.dirname, loader: 'js' } as const
   const { outputFiles } = await build({ ...AS_DEPLOYED, stdin, format: 'cjs', conditions: ['@alonce/source'] })
   const module = { exports: { told: undefined } }
   compileFunction(outputFiles[0]?.text ?? '', ['module', 'require'])(module, createRequire(import.meta.url))
-  expect(await module.exports.told).toBe('a'.repeat(5000))
+  return module.exports.told
+}
+
+test('I32 a hook of middy that fails after the handler repeats nothing in a minified bundle', async () => {
+  const contents = `import middy from '@middy/core'; import { aloncePlugin, idempotent, locked } from 'alonce/middy'
+    import { memoryStore } from 'alonce/memory'
+    let [store, runs, isBroken] = [memoryStore(), 0, true]
+    const handler = middy(aloncePlugin({ beforeMiddleware() { if (runs && isBroken) throw new Error('no such mark') } }))
+      .use([idempotent({ store, operation: 'pay', key: () => 1 }), locked({ store, key: 'k' })]).handler(async () => ++runs)
+    export const told = handler({}, {}).catch(String).then(() => { isBroken = false; return handler({}, {}) })`
+  using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  expect(await toldBy(contents)).toBe(1)
+})
+
+test('a large result is stored where import() does not work, as in a snapshot or a cache of bytecode', async () => {
+  const contents = `import { withIdempotency } from 'alonce'; import { memoryStore } from 'alonce/memory'
+    const options = { store: memoryStore(), operation: 'pay', key: 1 }
+    export const told = withIdempotency(options, () => 'a'.repeat(5000)).then(() => withIdempotency(options, () => 'ran again'))`
+  expect(await toldBy(contents)).toBe('a'.repeat(5000))
 })
 
 test('locks on DynamoDB bring no code for idempotency', async () => {

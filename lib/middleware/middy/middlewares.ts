@@ -75,11 +75,14 @@ export function idempotent<TEvent = unknown>(
         return expose(request, 'operation', begun.attempt.handle)
     }
   }
-  const idempotentMiddlewareAfter = (request: MiddyRequest): Promise<void> => endReturned(request, by)
   const idempotentMiddlewareOnError = (request: MiddyRequest): Promise<void> => endThrown(request, by)
 
-  return { before: idempotentMiddlewareBefore, after: idempotentMiddlewareAfter, onError: idempotentMiddlewareOnError }
+  return { before: idempotentMiddlewareBefore, after: afterOf('idempotent', by), onError: idempotentMiddlewareOnError }
 }
+
+/** The plugin knows it by its name, which a minifier must not change. */
+const afterOf = (name: string, by: symbol) =>
+  Object.defineProperty((request: MiddyRequest) => endReturned(request, by), 'name', { value: `${name}MiddlewareAfter` })
 
 async function endAttempt(attempt: Attempt, ending: Ending): Promise<unknown> {
   switch (ending.as) {
@@ -150,10 +153,9 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
         return expose(request, 'lock', entered.lock)
     }
   }
-  const lockedMiddlewareAfter = (request: MiddyRequest): Promise<void> => endReturned(request, by)
   const lockedMiddlewareOnError = (request: MiddyRequest): Promise<void> => endThrown(request, by)
 
-  return { before: lockedMiddlewareBefore, after: lockedMiddlewareAfter, onError: lockedMiddlewareOnError }
+  return { before: lockedMiddlewareBefore, after: afterOf('locked', by), onError: lockedMiddlewareOnError }
 }
 
 /** Never throws: an event reports a release that fails, which hides neither the response nor an error. */
