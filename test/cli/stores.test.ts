@@ -342,6 +342,25 @@ describe('doctor finds what is wrong', () => {
     expect(wrong).not.toHaveProperty(['postgres.server'])
   })
 
+  test.skipIf(serverMissing('postgres'))('PostgreSQL: a role that may not see the server’s processes', async () => {
+    const username = name()
+    const url = Object.assign(new URL(serverUrl('postgres')), { pathname: username })
+    const [shared, own] = [new pg.Pool({ connectionString: serverUrl('postgres') }), new pg.Pool({ connectionString: url.href })]
+    onTestFinished(async () => void (await Promise.all([shared.end(), own.end()])))
+    await shared.query(`CREATE DATABASE ${username}`)
+    await own.query(`CREATE ROLE ${username} LOGIN; REVOKE ALL ON pg_stat_activity FROM PUBLIC`)
+    expect(await wrongWith(Object.assign(url, { username }).href)).toMatchObject({
+      'postgres.table': { severity: 'error' },
+      'postgres.connections': { severity: 'note' },
+    })
+  })
+
+  test.skipIf(serverMissing('redis'))('Redis: a user without INFO is no fault of the network', async () => {
+    const redis = await startRedis('--user default on nopass ~* +@all -info'.split(' '))
+    onTestFinished(() => redis.stop())
+    expect(await wrongWith(redis.url)).toMatchObject({ 'redis.server': { remedy: expect.stringContaining('ACL SETUSER') } })
+  })
+
   test.skipIf(serverMissing('postgres'))('PostgreSQL: a role without rights is no fault of the network', async () => {
     const [username, client] = [name(), new pg.Pool({ connectionString: serverUrl('postgres') })]
     onTestFinished(() => client.end())

@@ -1,5 +1,6 @@
 import { Cluster, Redis } from 'ioredis'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import { diagnose } from '../../lib/cli/rows/doctor.ts'
 import { withIdempotency } from '../../lib/index.ts'
 import { notInstalled } from '../../lib/stores/clients/connected.ts'
 import { withIoredis, withNodeRedis } from '../../lib/stores/clients/redis.ts'
@@ -69,6 +70,18 @@ test.skipIf(missing)('the Cluster of ioredis spreads records over its primaries,
   expect(charged.toSorted()).toEqual(ORDERS.toSorted())
   expect(one).toEqual(other)
   for (const { admin } of [first, second]) expect(await admin.keys('spread:*')).not.toEqual([])
+})
+
+test.skipIf(missing)('doctor finds no error on either primary, and says which client a cluster needs', async () => {
+  await clusterStore('doctor:')
+  const told: string[] = []
+  for (const { server } of [first, second]) {
+    const { client, close } = (await withIoredis(server.url, PATIENT.requestTimeoutMs)) ?? expect.unreachable()
+    onTestFinished(close)
+    const findings = await diagnose({ kind: 'redis', name: server.url, client, rows: redisRows({ client }), close } as never)
+    told.push(findings.flatMap(({ check, severity }) => (severity === 'ok' ? [] : `${severity} ${check}`)).join())
+  }
+  expect(told).toEqual(['warning redis.cluster', 'warning redis.cluster'])
 })
 
 test.skipIf(missing).each(['', 'é:', '{shop}:', '{}{a}', '}{', '{{a}}', '{a\nb}'])(

@@ -12,7 +12,7 @@ import { durationText, megabytes } from '../format.ts'
 import { pagesOf } from './pages.ts'
 import { poolerFindings } from './pooler.ts'
 import { CREATE_TABLE, postgresFindings } from './postgres.ts'
-import { redisFindings } from './redis.ts'
+import { redisFindings, SHARD } from './redis.ts'
 
 /** Checks the database, and changes nothing. */
 export async function diagnose(database: Database): Promise<readonly Finding[]> {
@@ -29,12 +29,13 @@ async function findingsOrFailure(database: Single): Promise<readonly Finding[]> 
   let findings: readonly Finding[] = []
   try {
     findings = await findingsOf(database)
-    // A file has this machine's clock; and what is wrong with the table has been said.
-    if (kind === 'sqlite' || findings.some(({ severity }) => severity === 'error')) return findings
+    // A file has this machine's clock; a shard may not have the probe's key; and what is wrong with the table has been said.
+    if (kind === 'sqlite' || findings.includes(SHARD) || findings.some(({ severity }) => severity === 'error')) return findings
     return [...findings, await clockFinding(database)]
   } catch (error) {
     const found = withoutArguments(error instanceof Error ? error.message : String(error))
-    const remedy = isAlonceError(error) ? undefined : 'Check the URL and the network.'
+    const advice = found.startsWith('NOPERM') ? 'Allow that with ACL SETUSER.' : 'Check the URL and the network.'
+    const remedy = isAlonceError(error) ? undefined : advice
     const check = `${kind}.server`
     return [{ check, severity: 'error', found, remedy }, ...findings.filter((other) => other.check !== check)]
   }

@@ -4,6 +4,7 @@ import { type Ask, askOf } from '../../stores/postgres/client.ts'
 import type { Finding } from '../backend.ts'
 
 const check = 'postgres.connections'
+const remedy = 'Give the store a pool in transaction mode (pool_mode = transaction), or one with room for all connections.'
 
 /** In transaction mode, others' requests may shuffle the server's processes into any pattern, but hardly so often. */
 const ROUNDS = 4
@@ -29,10 +30,20 @@ export async function poolerFindings(database: Extract<Database, { readonly kind
   } finally {
     await second.close()
   }
-  if (pid === undefined || (await ends(pid, ask))) return []
+  try {
+    if (pid === undefined || (await ends(pid, ask))) return []
+  } catch {
+    return [
+      {
+        check,
+        severity: 'note',
+        found: 'not checked, for that takes pg_stat_activity: is there a pooler in session mode?',
+        remedy,
+      },
+    ]
+  }
   const found =
     'it looks like a pooler in session mode: when its pool is full, a process that has to connect anew loses its results'
-  const remedy = 'Give the store a pool in transaction mode (pool_mode = transaction), or one with room for all connections.'
   return [{ check, severity: 'warning', found, remedy }]
 }
 

@@ -13,12 +13,26 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
   const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
   if ((await setting('replica-read-only')) === 'no') all.push(writableReplica(info))
   if (isFrom(info, '8.2') && Number(await setting('io-threads')) > 1) all.push(THREADS)
+  if (info.get('cluster_enabled') === '1' && (await hasShards(redis))) all.push(SHARD)
   return [...all, ...fullMemory(info), ...(await defaultUser(redis, info)), ...(await permissions(redis))]
 }
 
 /** Every Valkey calls itself Redis 7.2. */
 const isFrom = (info: Info, version: string): boolean =>
   (info.get('redis_version') ?? '').localeCompare(version, 'en', { numeric: true }) >= 0
+
+const hasShards = ({ client }: Redis): Promise<boolean> =>
+  client.sendCommand(['CLUSTER', 'INFO']).then(
+    (text) => Number(infoOf(String(text)).get('cluster_size')) > 1,
+    () => false,
+  )
+
+export const SHARD: Finding = {
+  check: 'redis.cluster',
+  severity: 'warning',
+  found: 'this is one of several primaries: openStore and the command line reach only its keys, and its clock is not checked',
+  remedy: 'Pass the Cluster of ioredis to redisStore, and run this for each primary.',
+}
 
 const THREADS: Finding = {
   check: 'redis.io-threads',
