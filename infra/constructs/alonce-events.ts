@@ -111,8 +111,10 @@ export class AlonceEvents {
   }
 
   /** Metrics Insights has no `OR`, and an alarm can have only one query. So each event has its own metric. */
-  #query(where: string, { period, label, color, ...others }: MetricOptions): MathExpression {
-    const ignored = (['account', 'region', 'dimensionsMap'] as const).find((name) => others[name] !== undefined)
+  #query(where: string, { period, label, color, statistic = Stats.SUM, ...others }: MetricOptions): MathExpression {
+    const ignored = /^sum$/i.test(statistic)
+      ? (['account', 'region', 'dimensionsMap'] as const).find((name) => others[name] !== undefined)
+      : 'statistic'
     if (ignored) throw configInvalid(ignored, 'does not apply to a query over all operations. Leave it out.')
     const { namespace, service } = this.source
     return new MathExpression({

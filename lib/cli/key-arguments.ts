@@ -20,6 +20,7 @@ export function recordKeyOf({ record, key, scope, asJson }: KeyArguments): Recor
   refusePassword(record)
   if (key !== undefined)
     return onceKey(record, { key: part(key, asJson), ...(scope !== undefined && { scope: part(scope, asJson) }) })
+  if (scope !== undefined) throw new UsageError('--scope belongs to an operation’s name and its key. Give both, or leave it out.')
   return HASH.test(record) ? (record as RecordKey) : lockKeyOf(lockNameOf(record))
 }
 

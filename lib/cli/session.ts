@@ -105,8 +105,6 @@ export class Session {
   }
 
   async #open(byDefault: (() => string) | undefined): Promise<Backend> {
-    const empty = (['namespace', 'region', 'endpoint'] as const).find((name) => this.options[name] === '')
-    if (empty) throw new UsageError(`--${empty} is empty. Give it a value, or leave it out.`)
     // An empty variable is what a deployment makes of a missing value: it does not ask for the default.
     const isNamed = (this.options.table ?? this.host.env['ALONCE_TABLE'] ?? this.host.env['ALONCE_URL']) !== undefined
     const url = this.#url ?? (isNamed ? undefined : byDefault?.())
@@ -122,6 +120,13 @@ export class Session {
     if (ALONCE_URL && ALONCE_TABLE)
       throw new UsageError('ALONCE_URL and ALONCE_TABLE are both set. Choose a store with --store or --table.')
     return ALONCE_URL || undefined
+  }
+
+  /** An unset variable must not stand for the default, which is production. */
+  get #filled(): Session['options'] {
+    const empty = (['namespace', 'region', 'endpoint'] as const).find((name) => this.options[name] === '')
+    if (empty) throw new UsageError(`--${empty} is empty. Give it a value, or leave it out.`)
+    return this.options
   }
 
   get #tableName(): string | undefined {
@@ -141,7 +146,7 @@ export class Session {
   }
 
   tableOptions(): TableOptions {
-    const { namespace = 'default', region, endpoint } = this.options
+    const { namespace = 'default', region, endpoint } = this.#filled
     const tableName = this.#tableName
     if (tableName !== undefined) return { tableName, namespace, region, endpoint }
     throw configInvalid(
@@ -151,7 +156,7 @@ export class Session {
   }
 
   async #openUrl(address: Address): Promise<Backend> {
-    const { namespace, region, endpoint } = this.options
+    const { namespace, region, endpoint } = this.#filled
     if (namespace ?? region ?? endpoint)
       throw new UsageError(
         '--namespace, --region and --endpoint belong to --table. In a URL they are parameters: dynamodb://table?region=…',

@@ -125,4 +125,8 @@ describe('key arguments', () => {
     )
     expect(() => named('{', true)).toThrow('is not JSON')
   })
+
+  test.each([onceKey('charge', { key: 'p' }), 'job'])('I22 a scope beside %s is not ignored', (record) => {
+    expect(() => recordKeyOf({ record, scope: 'acme', asJson: false })).toThrow('--scope')
+  })
 })

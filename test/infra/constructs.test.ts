@@ -164,6 +164,7 @@ describe('AlonceTable', () => {
 
   const wrong: readonly (readonly [string, () => unknown, RegExp])[] = [
     ['a query for another region', () => eventsOf().metricLost({ region: 'eu-north-1' }), /"region" does not apply/],
+    ['a query for an average', () => eventsOf().metricLost({ statistic: 'Average' }), /"statistic" does not apply/],
     ['zero units', () => tableWith({ maxWriteRequestUnits: 0 }), /"maxWriteRequestUnits" must be a whole number/],
     ['an empty list of leading keys', () => grantUse([]), /"leadingKeys" is empty/],
     ['a pattern for all namespaces', () => grantUse(['*']), /does not begin with a namespace/],

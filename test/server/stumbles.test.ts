@@ -65,17 +65,17 @@ test('a backup goes on if another one has just taken the good one aside', async 
   expect([status, aside.equals(good), readdirSync(folder).sort()]).toEqual([0, true, ['latest', 'latest.aside']])
 })
 
-test('a backup does not replace a file that it can’t read: that may be the last good one', async () => {
+test('a backup does not replace a symbolic link, whose target would stay old', async () => {
   const file = join(newFolder(), 'latest')
-  symlinkSync(file, file) // even root can't open it
+  symlinkSync('elsewhere', file)
   expect(await alonce(['backup', file, '--store', `raft://${(await embedded()).address}`])).toMatchObject({
     status: 2,
-    err: expect.stringContaining('ELOOP'),
+    err: expect.stringContaining('no plain file'),
   })
-  expect(readlinkSync(file)).toBe(file)
+  expect(readlinkSync(file)).toBe('elsewhere')
 })
 
-test('nor one whose closing fails as well as its reading, as on a dead network mount', async () => {
+test('nor a file that it can neither read nor close, as on a dead network mount', async () => {
   const file = join(newFolder(), 'latest')
   writeFileSync(file, 'the last good one')
   const deadMount = join(newFolder(), 'dead-mount.cjs')

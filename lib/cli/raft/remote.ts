@@ -1,4 +1,4 @@
-import { open, rename, rm } from 'node:fs/promises'
+import { lstat, open, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { AlonceError, isAlonceError } from '../../errors.ts'
 import { systemRuntime } from '../../runtime.ts'
@@ -37,6 +37,8 @@ export async function status(session: Session): Promise<number> {
 
 /** `alonce backup`: an older file of this name is replaced only by a whole backup that is on the disk. */
 export async function backup(session: Session, file: string): Promise<number> {
+  if ((await lstat(file).catch(() => undefined))?.isFile() === false)
+    throw new UsageError(`${file} is no plain file, and a backup would take its place. Name the file itself.`)
   const { endpoint, status: found } = await bestOf(endpointsAt(session.serverAddress()))
   if (found.status === 'no-leader') throw new AlonceError('STORE_UNAVAILABLE', found.problem ?? '')
   const response = await fetched(endpoint, '/v1/backup')
