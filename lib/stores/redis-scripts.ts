@@ -14,7 +14,7 @@ const LOOK = `${KIND} local t = redis.call('TIME') local now = t[1] .. string.fo
 local row = kind == 'string' and redis.call('GET', key)
 if kind == 'hash' then local h = redis.call('HMGET', key, 'version', 'purgeAtMs', 'body') row = h[1] and h[2] and h[3] and table.concat(h, ' ') end
 local version = row and row:match('^(%d+) [%d.]* ')
-if kind ~= 'none' and not version then return redis.error_reply('WRONGTYPE This is no row') end`
+if kind ~= 'none' and not version then return redis.error_reply('WRONGTYPE ' .. key) end`
 
 /** In place of `applied`: nothing was written, and the row is to be fetched by itself. */
 export const LARGE = 2
@@ -26,7 +26,9 @@ export const FETCH: string = `${LOOK} redis.call(${NO_CHANGE}) ${ROW}`
 
 // A primary that takes no writes still replays. But one without replicas may be deposed: a holder would believe that it has lost.
 const NOT_ON_REPLICA = `local e = redis.pcall(${NO_CHANGE})
-local why = type(e) == 'table' and (e.err:match('READONLY') or expected ~= '' and e.err:match('NOREPLICAS'))
+local said = type(e) == 'table' and e.err or ''
+if said:match('ACL failure') or said:match('user executing') or said:match('NOPERM') or said:match('Unknown') then return e end
+local why = said:match('READONLY') or expected ~= '' and said:match('NOREPLICAS')
 if why then return redis.error_reply(why .. ' This server may be behind') end`
 
 /**

@@ -234,10 +234,7 @@ function failure(error: unknown): AlonceError {
   if (/DB index|SELECT is not allowed|unknown command/.test(message))
     return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
   if (message.startsWith('WRONGTYPE '))
-    return new AlonceError(
-      'STORE_SCHEMA',
-      'Redis has something under our prefix that is no record. Find the program that has written it.',
-    )
+    return new AlonceError('STORE_SCHEMA', `Redis: ${message} is no record. Find the program that has written it.`)
   // It may pass: after a failover, the next connection leads to the new primary.
   if (message.startsWith('MOVED ')) return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause, retryAfterMs: 1000 })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.

@@ -430,9 +430,9 @@ describe('doctor finds what is wrong', () => {
   })
 
   test.skipIf(serverMissing('redis')).each([
-    ['off', '+@all', 'warning'],
-    ['on nopass ~cache:* +@all', '+@all', 'warning'],
-    ['off', '+@all -acl', 'note'],
+    ['off', '+@all', 'error'],
+    ['on nopass ~cache:* +@all', '+@all', 'error'],
+    ['off', '+@all -acl', 'warning'],
     ['off ~alonce:* +select +set', '+@all', undefined],
   ])('Redis: the default user is "%s", and ours has "%s"', async (theirs, ours, severity) => {
     const redis = await startRedis(`--enable-debug-command yes --user default ${theirs} --user app on >pw ~* ${ours}`.split(' '))
@@ -472,7 +472,7 @@ describe('doctor finds what is wrong', () => {
     const sendCommand = async (parts: string[]) =>
       parts[0] === 'INFO' ? 'redis_version:7.4.7\naof_enabled:1' : parts.includes('SELECT') ? 'no permissions' : 'OK'
     const findings = await redisFindings({ client: { sendCommand } } as never)
-    expect(findings).toContainEqual(expect.objectContaining({ check: 'redis.default-user', severity: 'warning' }))
+    expect(findings).toContainEqual(expect.objectContaining({ check: 'redis.default-user', severity: 'error' }))
   })
 
   test.skipIf(serverMissing('redis'))('Redis: no append-only file, also if the clock can’t be read', async () => {

@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { appendFileSync } from 'node:fs'
 import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
@@ -109,6 +110,35 @@ test.skipIf(missing).each(['off', 'on nopass ~cache:* +@all'])(
   },
 )
 
+// Needs Redis.
+test.skipIf(missing)('I1 docs/guides/redis.md: after a crash within a transaction, a rewrite keeps later results', async () => {
+  const redis = await startRedis()
+  onTestFinished(() => redis.stop())
+  const client = quiet(new Redis(redis.url, { maxRetriesPerRequest: null }))
+  const pay = (receipt: string) =>
+    withIdempotency({ store: redisStore({ client, ...PATIENT }), operation: 'pay', key: 'p1' }, () => receipt)
+  const folder = Object.values(Object(await client.config('GET', 'dir'))).at(-1)
+  await client.set('other', 1)
+  await redis.kill()
+  appendFileSync(`${folder}/appendonlydir/appendonly.aof.1.incr.aof`, '*1\r\n$5\r\nMULTI\r\n*2\r\n$4\r\nIN')
+  await redis.start()
+  await pay('first')
+  await client.bgrewriteaof()
+  await expect.poll(() => client.info()).toContain('aof_rewrite_in_progress:0')
+  await redis.kill()
+  await redis.start()
+  expect(await pay('second')).toBe('first')
+})
+
+// Needs Redis.
+test.skipIf(missing)('a user who can’t tell a replica from a primary believes no row', async () => {
+  await admin.acl('SETUSER', 'blind', 'on', '>pw', '~*', '+@all', '-renamenx')
+  const rows = redisRows({ client: quiet(new Redis(server.url.replace('//', '//blind:pw@'))) })
+  const insert = () => rows.swap('blind', undefined, { ...row(1), untilMs: EVER })
+  await insert()
+  await expect(insert()).rejects.toMatchObject({ code: 'STORE_DENIED' })
+})
+
 describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name, connect) => {
   let client: RedisOptions['client']
   let rows: Rows
@@ -200,7 +230,10 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
     const key = `foreign-${command}${args}`
     await admin.call(command, `${name}:${key}`, ...args)
     const before = await admin.dump(`${name}:${key}`)
-    await expect(rows.swap(key, undefined, { ...row(1), untilMs: EVER })).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
+    await expect(rows.swap(key, undefined, { ...row(1), untilMs: EVER })).rejects.toMatchObject({
+      code: 'STORE_SCHEMA',
+      message: expect.stringContaining(key),
+    })
     expect(await admin.dump(`${name}:${key}`)).toBe(before)
   })
 

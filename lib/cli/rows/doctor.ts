@@ -29,11 +29,12 @@ async function findingsOrFailure(database: Single): Promise<readonly Finding[]> 
   let findings: readonly Finding[] = []
   try {
     findings = await findingsOf(database)
-    // A file has this machine's clock; a shard may not have the probe's key; and what is wrong with the table has been said.
-    if (kind === 'sqlite' || findings.includes(SHARD) || findings.some(({ severity }) => severity === 'error')) return findings
+    // A file has this machine's clock; and what is wrong with the table has been said.
+    if (kind === 'sqlite' || findings.some(({ severity }) => severity === 'error')) return findings
     return [...findings, await clockFinding(database)]
   } catch (error) {
     const found = withoutArguments(error instanceof Error ? error.message : String(error))
+    if (found.startsWith('Redis: MOVED ')) return [...findings, SHARD]
     const advice = found.startsWith('NOPERM') ? 'Allow that with ACL SETUSER.' : 'Check the URL and the network.'
     const remedy = isAlonceError(error) ? undefined : advice
     const check = `${kind}.server`

@@ -13,19 +13,12 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
   const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
   if ((await setting('replica-read-only')) === 'no') all.push(writableReplica(info))
   if (isFrom(info, '8.2') && Number(await setting('io-threads')) > 1) all.push(THREADS)
-  if (info.get('cluster_enabled') === '1' && (await hasShards(redis))) all.push(SHARD)
   return [...all, ...fullMemory(info), ...(await defaultUser(redis, info)), ...(await permissions(redis))]
 }
 
 /** Every Valkey calls itself Redis 7.2. */
 const isFrom = (info: Info, version: string): boolean =>
   (info.get('redis_version') ?? '').localeCompare(version, 'en', { numeric: true }) >= 0
-
-const hasShards = ({ client }: Redis): Promise<boolean> =>
-  client.sendCommand(['CLUSTER', 'INFO']).then(
-    (text) => Number(infoOf(String(text)).get('cluster_size')) > 1,
-    () => false,
-  )
 
 export const SHARD: Finding = {
   check: 'redis.cluster',
@@ -43,12 +36,12 @@ const THREADS: Finding = {
 
 /**
  * Transactions in the append-only file are loaded with this user's rights (redis/redis#14541). Our write is in one if it meets a row that
- * has just expired, and it depends on the SELECT in those of others.
+ * has just expired, and later ones depend on the SELECT in anybody's.
  */
 async function defaultUser({ client, prefix = 'alonce:' }: Redis, info: Info): Promise<readonly Finding[]> {
   if (info.get('aof_enabled') !== '1' || !isFrom(info, '7') || isFrom(info, '8.6')) return []
   const check = 'redis.default-user'
-  const found = `the user "default" lacks a right for writing ${prefix}*, a restart can forget some locks and results`
+  const found = `the user "default" lacks a right for writing ${prefix}*, even an orderly restart can forget locks and results`
   const remedy = `Before the next restart, give it "+select +set" where the server reads its users, and "~${prefix}*" unless it has "~*". Turn it "off" once no client needs it.`
   try {
     for (const write of [
@@ -56,10 +49,11 @@ async function defaultUser({ client, prefix = 'alonce:' }: Redis, info: Info): P
       ['SET', prefix, ''],
     ])
       if (String(await client.sendCommand(['ACL', 'DRYRUN', 'default', ...write])) !== 'OK')
-        return [{ check, severity: 'warning', found: `since ${found}`, remedy }]
+        return [{ check, severity: 'error', found: `since ${found}`, remedy }]
     return []
-  } catch {
-    return [{ check, severity: 'note', found: `not checked, for that takes ACL|DRYRUN: if ${found}`, remedy }]
+  } catch (error) {
+    const severity = String(error).includes('NOPERM') ? 'warning' : 'note'
+    return [{ check, severity, found: `not checked, for that takes ACL|DRYRUN: if ${found}`, remedy }]
   }
 }
 
