@@ -243,16 +243,20 @@ export class Attempt {
   /** The error is final, whatever the policy. As after `complete`, a newer attempt's outcome counts. @throws as `complete` */
   failForGood(error: unknown): Promise<CallDecision> {
     return this.#endBy(async () => {
-      const outcome = await this.#store(storedError(error), this.claim.startTiming())
+      const outcome = await this.#sendError(error)
       if (!(await this.#wasReplaced(outcome))) return { kind: 'rethrow', error }
       return { kind: 'replay', value: await this.#successorsOutcome() }
     })
   }
 
+  #sendError(error: unknown): Promise<Completed> {
+    return this.#store(storedError(error, this.claim.call.plan.store.capabilities.maxResultBytes), this.claim.startTiming())
+  }
+
   async #storeError(error: unknown): Promise<void> {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
     if (this.#mustStayHeld()) return this.#leave('unknown')
-    const outcome = await this.#store(storedError(error), this.claim.startTiming()).catch(() => 'failed' as const)
+    const outcome = await this.#sendError(error).catch(() => 'failed' as const)
     if (await this.#wasReplaced(outcome)) throw replaced({ key: this.claim.call.key, cause: error })
   }
 

@@ -60,11 +60,13 @@ const ERROR_FIELDS = {
 /** As in responses: they were for the first caller. */
 const CREDENTIALS = /cookie|auth|token|api-key/i
 
-export function storedError(error: unknown): StoredResult {
+export function storedError(error: unknown, maxBytes: number): StoredResult {
+  // A character takes up to six bytes of JSON. Every record has room for a short error.
+  const chars = Math.min(MAX_ERROR_CHARS, 1024 + maxBytes / 6)
   const { name = 'Error', message = text(error), ...fields } = fieldsOf(error)
-  const essentials = { name: text(name).slice(0, 256), message: text(message).slice(0, MAX_ERROR_CHARS) }
+  const essentials = { name: text(name).slice(0, 256), message: text(message).slice(0, chars) }
   const whole = readable(() => JSON.stringify({ ...essentials, ...fields }))
-  const body = whole !== undefined && whole.length <= 2 * MAX_ERROR_CHARS ? whole : JSON.stringify(essentials)
+  const body = whole !== undefined && whole.length <= 2 * chars ? whole : JSON.stringify(essentials)
   return { form: 'error', codec: jsonCodec.id, body: Buffer.from(body, 'utf8') }
 }
 

@@ -95,7 +95,7 @@ test('the limit counts stored bytes, and the plain ones have their own', async (
 
 test('an error keeps its name and a bounded message, and nothing else', async () => {
   const error = Object.assign(new TypeError(text(100_000)), { secret: 'card' })
-  const stored = storedError(error)
+  const stored = storedError(error, 1e6)
   expect(Buffer.from(stored.body as Uint8Array).toString()).not.toContain('card')
   const recalled = await recall(stored, jsonCodec, 'k')
   if (recalled.kind !== 'rethrow') throw new Error('expected an error')

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { acquireLock, type Store, withIdempotency } from 'alonce'
+import { acquireLock, type Store, tryAcquireLock, withIdempotency } from 'alonce'
 import { quorumStore } from 'alonce/quorum'
 import { type Rows, rowStore, unanswered } from 'alonce/rows'
 import { expect, test, vi } from 'vitest'
@@ -194,6 +194,31 @@ test.each([0, 35_000])('I26 a step that does not fit into its row does not run a
   await world.advance(120_000)
   expect(await world.run(ship())).toEqual(['RECORD_UNREADABLE', 'label', 'label'])
   expect(buy).toHaveBeenCalledTimes(3)
+})
+
+test('I26 a final error is cut to fit its row', async () => {
+  const world = new World()
+  const [rows, maxBodyBytes] = [new MemoryRows(() => world.now), 100_000]
+  const swap: Rows['swap'] = (key, version, next) =>
+    next.body.length > maxBodyBytes
+      ? Promise.reject(unanswered('rows', new Error('refused'), false))
+      : rows.swap(key, version, next)
+  const store = rowStore({ name: 'rows', maxBodyBytes, load: (key) => rows.load(key), swap }, { runtime: world.client() })
+  const decline = vi.fn(() => Promise.reject(Object.assign(new Error('拒'.repeat(30_000)), { status: 402 })))
+  for (const _call of [1, 2]) {
+    await expect(world.run(withIdempotency({ ...options(store), onError: 'store' }, decline))).rejects.toMatchObject({
+      status: 402,
+    })
+    await world.advance(600_000)
+  }
+  expect(decline).toHaveBeenCalledOnce()
+})
+
+test('a purge that throws at once fails no call', async () => {
+  const world = new World()
+  const purge = vi.fn(() => expect.unreachable('busy'))
+  const store = rowStore(Object.assign(new MemoryRows(() => world.now), { purge }), { runtime: world.client() })
+  for (let key = 0; purge.mock.calls.length === 0; key++) expect(await world.run(tryAcquireLock({ store, key }))).toBeDefined()
 })
 
 test.each([65_535, Number.NaN])('rows of %d bytes are refused: no result would be stored', (maxBodyBytes) => {

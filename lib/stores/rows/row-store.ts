@@ -226,8 +226,9 @@ class RowStore implements Store {
       this.#purgesFromMs = clock.monotonic() + ms
     }
     rest(PURGE_LOST_MS)
+    const purge = async () => rows.purge?.(2 * PURGE_EVERY)
     // Whatever is wrong, the next command will hear it too.
-    rows.purge?.(2 * PURGE_EVERY).then(
+    purge().then(
       () => rest(0),
       () => rest(PURGE_REST_MS),
     )

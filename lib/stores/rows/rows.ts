@@ -12,7 +12,7 @@ import type { Interval } from '../../records/time.ts'
 export interface Rows {
   /** For messages: `postgres`, `redis`. */
   readonly name: string
-  /** The longest body that a row can have, in bytes. Default: whatever a record may need, about 8 MB. */
+  /** The longest body that a row can have, in bytes. Default: whatever a record may need, about 12 MB. */
   readonly maxBodyBytes?: number | undefined
   /** The largest result, in bytes, if it must be smaller than a row allows. Default: what fits, up to 6 MiB. */
   readonly maxResultBytes?: number | undefined
