@@ -96,6 +96,19 @@ test('the example in Python keeps its result though a limiter refuses it for rou
   expect(await outputOf(hurried(exampleIn('python')), 'python3', front)).toMatch(/^charged\n(.*1250 cents.*\n){2}$/)
 })
 
+test.each([
+  [401, 'unauthorized'],
+  [403, 'forbidden'],
+])('the example in Python keeps its result while its secret gets %i', async (code, status) => {
+  const { address } = await embedded()
+  let refusals = 60
+  const front = await balancer((asked, response) => {
+    if (asked.url?.endsWith('/begin') || refusals-- <= 0) return passOn(asked, response, address)
+    response.writeHead(code).end(JSON.stringify({ status }))
+  })
+  expect(await outputOf(hurried(exampleIn('python')), 'python3', front)).toMatch(/^charged\n(.*1250 cents.*\n){2}$/)
+})
+
 test('the example in Python pauses between its rounds: a gateway’s refusal may read like one of Alonce', async () => {
   const { address } = await embedded()
   const front = await balancer((asked, response) => {
