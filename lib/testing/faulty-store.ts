@@ -1,3 +1,4 @@
+import { oneOf } from '../check.ts'
 import { AlonceError, type ErrorDetails, invariant } from '../errors.ts'
 import type { CommandType, SendOptions } from '../records/command.ts'
 import { type Runtime, sleep } from '../runtime.ts'
@@ -138,6 +139,24 @@ export interface Ghost {
   deliver(): Promise<void>
 }
 
+const FAULTS: readonly Fault[] = ['drop-request', 'drop-answer', 'throttle']
+const TYPES: { readonly [type in RequestType]: true } = {
+  'lock.acquire': true,
+  'lock.break': true,
+  'lock.release': true,
+  'lock.renew': true,
+  'once.abandon': true,
+  'once.begin': true,
+  'once.checkpoint': true,
+  'once.complete': true,
+  'once.extend': true,
+  'once.forget': true,
+  'once.settle': true,
+  'once.unhold': true,
+  transact: true,
+  read: true,
+}
+
 interface Rule {
   readonly match: RequestType | undefined
   left: number
@@ -153,12 +172,13 @@ export class Wire {
 
   /** The next `times` requests (of that type) meet the fault. */
   inject(fault: Fault, match?: RequestType, times = 1): void {
-    this.#rules.push({ match, left: times, apply: (send) => suffer(fault, send) })
+    oneOf('fault', fault, FAULTS)
+    this.#add({ match, left: times, apply: (send) => suffer(fault, send) })
   }
 
   /** Every request meets the fault, until `heal()`. */
   cut(fault: Fault = 'drop-request'): void {
-    this.#cut = fault
+    this.#cut = oneOf('fault', fault, FAULTS)
   }
 
   heal(): void {
@@ -175,7 +195,7 @@ export class Wire {
       await gate.promise
       return send()
     }
-    this.#rules.push({ match, left: 1, apply })
+    this.#add({ match, left: 1, apply })
     return { arrived: arrived.promise, letGo: gate.resolve }
   }
 
@@ -191,12 +211,18 @@ export class Wire {
         captured.resolve()
       }
     }
-    this.#rules.push({ match, left: 1, apply })
+    this.#add({ match, left: 1, apply })
     const deliver = async (): Promise<void> => {
       if (!again) throw new Error('Wire.capture: no matching request has been sent yet')
       await again().catch(() => undefined)
     }
     return { captured: captured.promise, deliver }
+  }
+
+  /** With a misspelt type, a test would pass without its fault. */
+  #add(rule: Rule): void {
+    oneOf('match', rule.match, Object.keys(TYPES))
+    this.#rules.push(rule)
   }
 
   /** Sends one request through this wire. `send` must deliver the same bytes each time it is called. */

@@ -1,3 +1,4 @@
+export { rowsConformance } from './conformance/rows.ts'
 export { storeConformance } from './conformance/suite.ts'
 export type { ConformanceOptions, Connection, Counters, DefineCase, Need, StoreUnderTest } from './conformance/trial.ts'
 export {

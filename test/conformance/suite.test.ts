@@ -8,9 +8,19 @@ import { DAY_MS } from '../../lib/records/time.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { type Row, type Rows, rowStore } from '../../lib/stores/rows/index.ts'
 import type { Store } from '../../lib/stores/store.ts'
-import { type ConformanceOptions, type StoreUnderTest, storeConformance } from '../../lib/testing/index.ts'
+import { type ConformanceOptions, type StoreUnderTest, storeConformance, Wire } from '../../lib/testing/index.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
+
+test.each([
+  ['inject', 'drop-response'],
+  ['inject', 'drop-answer', 'complete'],
+  ['cut', 'drop'],
+  ['hold', 'begin'],
+  ['capture', 'begin'],
+])('a wire refuses what is misspelt: %s(%s)', (method, ...args) => {
+  expect(() => Object(new Wire())[method](...args)).toThrow(`not ${args.at(-1)}.`)
+})
 
 test('the suite runs under node:test as it does under vitest', { tags: 'slow' }, async () => {
   const file = join(import.meta.dirname, 'under-node-test.process.ts')

@@ -5,7 +5,7 @@ import { inspect, promisify } from 'node:util'
 import { createPool, type Pool } from 'mysql2/promise'
 import { afterAll, describe, expect, it, onTestFinished, test } from 'vitest'
 import type { Rows } from '../../lib/stores/rows/rows.ts'
-import { storeConformance } from '../../lib/testing/index.ts'
+import { rowsConformance, storeConformance } from '../../lib/testing/index.ts'
 import { missing, startMariaDB } from '../../scripts/servers.ts'
 import { EVER } from '../support/memory-rows.ts'
 import { rowsBackend } from '../support/rows-backend.ts'
@@ -86,6 +86,7 @@ else {
     const { stdout } = await inFile((file) => promisify(execFile)(process.execPath, [...flags, file], { env: {} }), text)
     expect(stdout).toMatch(/^# pass \d{2,}\n# fail 0$/m)
   })
+  rowsConformance('the store for MySQL', () => new MysqlRows(pool), { describe, it })
   const backend = rowsBackend('mysql', async () => ({
     rows: new MysqlRows(pool),
     delete: async (key) => void (await pool.query('DELETE FROM alonce WHERE id = ?', [key])),

@@ -1,0 +1,104 @@
+import assert from 'node:assert/strict'
+import { sleep, systemRuntime } from '../../runtime.ts'
+import type { NextRow, Rows } from '../../stores/rows/rows.ts'
+import type { ConformanceOptions } from './trial.ts'
+
+const { clock, random, timer } = systemRuntime
+
+const HOUR_MS = 3_600_000
+/** Clocks of Windows tick every 16 ms. */
+const SLACK_MS = 25
+/** All checkpoints of an operation, in base64, and its head. */
+const LARGEST_BODY = 11_300_000
+
+interface RowTrial {
+  readonly rows: Rows
+  readonly key: string
+  /** The `n`th row of the key. */
+  row(n: number, changes?: Partial<NextRow>): NextRow
+  /** Puts it in the place of the one before, and tells whether the rows say that they have. */
+  write(n: number, changes?: Partial<NextRow>): Promise<boolean>
+}
+
+const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = {
+  'the time is told in epoch milliseconds, and not rounded': async ({ rows, key, row }) => {
+    const looks: { readonly least: number; readonly most: number }[] = []
+    for (let n = 0; n < 8; n++) {
+      const sentMs = clock.monotonic()
+      const { now } = await (n % 2 ? rows.load(key) : rows.swap(key, undefined, row(n)))
+      assert(Math.abs(now.earliest - clock.wall()) < 24 * HOUR_MS, `${now.earliest} is not today in epoch milliseconds`)
+      looks.push({ least: now.earliest - clock.monotonic(), most: now.latest - sentMs })
+      await sleep(timer, SLACK_MS)
+    }
+    // One distance between the two clocks must fit all looks.
+    const offMs = Math.max(...looks.map(({ least }) => least)) - Math.min(...looks.map(({ most }) => most))
+    assert(offMs <= SLACK_MS, `The clock is ${Math.round(offMs)} ms off. If it counts whole seconds, add 999 to "latest".`)
+  },
+  'a swap after its untilMs is refused': async ({ rows, key, write }) => {
+    for (const n of [0, 1]) {
+      const { now } = await rows.load(key)
+      assert(!(await write(n, { untilMs: Math.floor(now.earliest) - 1000 })), 'a late swap was applied')
+      assert(await write(n), 'a swap in time was refused')
+    }
+  },
+  'a swap that finds its own row written by another is not applied': async ({ write }) => {
+    for (const n of [0, 1]) assert.deepEqual([await write(n), await write(n)], [true, false])
+  },
+  'of twenty swaps at once, one is applied': async ({ rows, key, write }) => {
+    for (let n = 0; n < 5; n++) {
+      const bodies = Array.from({ length: 20 }, (_, writer) => `writer ${writer}`)
+      const applied = await Promise.all(bodies.map((body) => write(n, { body })))
+      assert.deepEqual(
+        bodies.filter((_, writer) => applied[writer]),
+        [(await rows.load(key)).row?.body],
+      )
+    }
+  },
+  'each swap writes its purgeAtMs, also undefined': async ({ rows, key, row, write }) => {
+    for (const [n, days] of [1, 400, undefined, 1].entries()) {
+      const purgeAtMs = days && row(n).untilMs + days * 24 * HOUR_MS
+      await write(n, { purgeAtMs })
+      const kept = (await rows.load(key)).row?.purgeAtMs
+      // It may be rounded up.
+      assert(kept === undefined || kept >= (purgeAtMs ?? Number.POSITIVE_INFINITY), `purgeAtMs is ${kept}, not ${purgeAtMs}`)
+    }
+  },
+  'the largest body is kept whole': async ({ rows, key, write }) => {
+    const body = 'x'.repeat(Math.min(rows.maxBodyBytes ?? LARGEST_BODY, LARGEST_BODY))
+    await write(0)
+    await write(1, { body })
+    assert((await rows.load(key)).row?.body === body, `${body.length} bytes were not kept. Name the limit in maxBodyBytes.`)
+  },
+}
+
+/**
+ * What `storeConformance` can't see of the `Rows` of one database: its clock, late and equal swaps, `purgeAtMs`, the largest body. It
+ * takes real time, and its rows are no records: give it a table that is only for tests. `open` is called for each case.
+ *
+ * @example
+ * rowsConformance('my rows', () => new MysqlRows(pool), { describe, it })
+ */
+export function rowsConformance(
+  name: string,
+  open: () => Rows | Promise<Rows>,
+  { describe, it }: Omit<ConformanceOptions, 'skip'>,
+): void {
+  describe(`${name}: the contract of rows`, () => {
+    for (const [title, run] of Object.entries(CASES)) it(title, async () => run(await trialOf(await open())))
+  })
+}
+
+async function trialOf(rows: Rows): Promise<RowTrial> {
+  const key = `conformance/${random.id()}`
+  const nowMs = Math.floor((await rows.load(key)).now.earliest)
+  const row: RowTrial['row'] = (n, changes) => ({
+    version: nowMs + n,
+    body: `row ${n}`,
+    purgeAtMs: nowMs + HOUR_MS + n,
+    untilMs: nowMs + HOUR_MS,
+    ...changes,
+  })
+  const write: RowTrial['write'] = async (n, changes) =>
+    (await rows.swap(key, n === 0 ? undefined : row(n - 1).version, row(n, changes))).applied === true
+  return { rows, key, row, write }
+}

@@ -1,0 +1,104 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Redis } from 'ioredis'
+import pg from 'pg'
+import { describe, expect, it, onTestFinished, test } from 'vitest'
+import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
+import { redisRows } from '../../lib/stores/redis.ts'
+import type { Rows, Seen } from '../../lib/stores/rows/rows.ts'
+import { sqliteRows } from '../../lib/stores/sqlite.ts'
+import { rowsConformance } from '../../lib/testing/index.ts'
+import { EVER, MemoryRows } from '../support/memory-rows.ts'
+import { serverMissing, serverUrl } from '../support/servers.ts'
+
+function onSqlite(): Rows {
+  const folder = mkdtempSync(join(tmpdir(), 'alonce-rows-'))
+  onTestFinished(() => rmSync(folder, { recursive: true }))
+  return sqliteRows({ path: join(folder, 'rows.db') })
+}
+
+function onRedis(): Rows {
+  const client = new Redis(serverUrl('redis'))
+  onTestFinished(() => client.disconnect())
+  return redisRows({ client, prefix: 'contract-of-rows:' })
+}
+
+async function onPostgres(): Promise<Rows> {
+  const [client, table] = [new pg.Pool({ connectionString: serverUrl('postgres') }), 'contract_of_rows']
+  onTestFinished(() => client.end())
+  await client.query(postgresTable(table))
+  return postgresRows({ client, table })
+}
+
+rowsConformance('SQLite', onSqlite, { describe, it })
+// These need their servers.
+rowsConformance('Redis', onRedis, { describe: describe.skipIf(serverMissing('redis')), it })
+rowsConformance('PostgreSQL', onPostgres, { describe: describe.skipIf(serverMissing('postgres')), it })
+
+const rows = new MemoryRows(Date.now)
+const swapping = (swap: Rows['swap']): Rows => ({ name: 'planted', load: (key) => rows.load(key), swap })
+const cutting = swapping((key, version, next) => rows.swap(key, version, { ...next, body: next.body.slice(0, 8e6) }))
+const coarse = new MemoryRows(() => Math.floor(Date.now() / 1000) * 1000)
+const widened = <S extends Seen>(seen: S): S => ({ ...seen, now: { ...seen.now, latest: seen.now.latest + 999 } })
+
+async function failuresOf(planted: Rows): Promise<readonly string[]> {
+  const ends: Promise<string[]>[] = []
+  rowsConformance('planted', () => planted, {
+    describe: (_title, body) => body(),
+    it: (title, body) =>
+      ends.push(
+        body().then(
+          () => [],
+          () => [title],
+        ),
+      ),
+  })
+  return (await Promise.all(ends)).flat()
+}
+
+test.each<[string, string, Rows]>([
+  ['a clock in seconds', 'the time', new MemoryRows(() => Date.now() / 1000)],
+  ['a clock of whole seconds', 'the time', coarse],
+  [
+    'late updates',
+    'untilMs',
+    swapping((key, version, next) => rows.swap(key, version, version ? { ...next, untilMs: EVER } : next)),
+  ],
+  [
+    'a swap that reads back whether it was applied',
+    'its own row',
+    swapping(async (key, version, next) => {
+      const seen = await rows.swap(key, version, next)
+      return { ...seen, applied: seen.row?.body === next.body }
+    }),
+  ],
+  [
+    'an update that is not atomic',
+    'twenty',
+    swapping(async (key, version, next) => {
+      const isSame = version !== undefined && (await rows.load(key)).row?.version === version
+      return rows.swap(key, isSame ? rows.peek(key)?.version : version, next)
+    }),
+  ],
+  [
+    'a column that is skipped',
+    'purgeAtMs',
+    swapping((key, version, next) =>
+      rows.swap(key, version, { ...next, purgeAtMs: next.purgeAtMs ?? rows.peek(key)?.purgeAtMs }),
+    ),
+  ],
+  ['a body that is cut', 'largest', cutting],
+])('the suite finds %s', async (_fault, title, planted) => {
+  expect(await failuresOf(planted)).toEqual([expect.stringContaining(title)])
+})
+
+test.each<[string, Rows]>([
+  ['their limit', { ...cutting, maxBodyBytes: 8e6 }],
+  [
+    'how coarse their clock is',
+    { name: 'coarse', load: (key) => coarse.load(key).then(widened), swap: (...swap) => coarse.swap(...swap).then(widened) },
+  ],
+])('it passes rows that tell %s', async (_what, honest) => {
+  expect(await failuresOf(honest)).toEqual([])
+})
