@@ -75,14 +75,16 @@ export function idempotent<TEvent = unknown>(
         return expose(request, 'operation', begun.attempt.handle)
     }
   }
-  const idempotentMiddlewareOnError = (request: MiddyRequest): Promise<void> => endThrown(request, by)
 
-  return { before: idempotentMiddlewareBefore, after: afterOf('idempotent', by), onError: idempotentMiddlewareOnError }
+  return { before: idempotentMiddlewareBefore, ...endsOf('idempotent', by) }
 }
 
-/** The plugin knows it by its name, which a minifier must not change. */
-const afterOf = (name: string, by: symbol) =>
-  Object.defineProperty((request: MiddyRequest) => endReturned(request, by), 'name', { value: `${name}MiddlewareAfter` })
+/** The plugin knows them by their names, which a minifier must not change. */
+function endsOf(name: string, by: symbol) {
+  const named = (phase: string, end: typeof endReturned) =>
+    Object.defineProperty((request: MiddyRequest) => end(request, by), 'name', { value: `${name}Middleware${phase}` })
+  return { after: named('After', endReturned), onError: named('OnError', endThrown) }
+}
 
 async function endAttempt(attempt: Attempt, ending: Ending): Promise<unknown> {
   switch (ending.as) {
@@ -153,9 +155,8 @@ export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, 
         return expose(request, 'lock', entered.lock)
     }
   }
-  const lockedMiddlewareOnError = (request: MiddyRequest): Promise<void> => endThrown(request, by)
 
-  return { before: lockedMiddlewareBefore, after: afterOf('locked', by), onError: lockedMiddlewareOnError }
+  return { before: lockedMiddlewareBefore, ...endsOf('locked', by) }
 }
 
 /** Never throws: an event reports a release that fails, which hides neither the response nor an error. */

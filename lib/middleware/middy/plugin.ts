@@ -20,7 +20,7 @@ export type PluginConfig = NonNullable<Parameters<typeof middy>[1]>
 const HOOKS = ['requestStart', 'beforeHandler', 'requestEnd'] as const
 /** middy calls them between the handler and our ends, and would take their errors for the handler's. */
 const OBSERVERS = ['afterHandler', 'beforeMiddleware', 'afterMiddleware'] as const
-const OUR_ENDS = /^(idempotent|locked)MiddlewareAfter$/
+const OUR_ENDS = /^(idempotent|locked)Middleware(After|OnError)$/
 
 /**
  * The safety net under `locked` and `idempotent`, for where middy skips their ends: locks are released, and the operation is

@@ -74,6 +74,24 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
     },
   )
 
+  test.each(['beforeMiddleware', 'afterMiddleware'])(
+    'I32 a failure of the hook %s does not replace a final error',
+    async (name) => {
+      const s = await open(host)
+      using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
+      const run = vi.fn(() => Promise.reject(new Error('declined')))
+      const plugin = aloncePlugin({ [name]: () => run.mock.calls.length > 0 && expect.unreachable('shutting down') })
+      const inner = idempotent({
+        ...s.once,
+        operation: 'click',
+        onError: (error) => (/declined/.test(String(error)) ? 'store' : 'retry'),
+      })
+      for (const handler of [chain(s, { plugin, inner, run }), chain(s, { inner, run })])
+        await expect(s.call(handler, payment('p1'))).rejects.toThrow('declined')
+      expect(run).toHaveBeenCalledOnce()
+    },
+  )
+
   test('I32 a hook that throws before the handler stops the request', async () => {
     const s = await open(host)
     const plugin = aloncePlugin({ beforeMiddleware: () => expect.unreachable('shutting down') })
