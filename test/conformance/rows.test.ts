@@ -42,6 +42,17 @@ const cutting = swapping((key, version, next) => rows.swap(key, version, { ...ne
 const coarse = new MemoryRows(() => Math.floor(Date.now() / 1000) * 1000)
 const widened = <S extends Seen>(seen: S): S => ({ ...seen, now: { ...seen.now, latest: seen.now.latest + 999 } })
 
+function purgingByKeys(): Rows {
+  const own = new MemoryRows(Date.now)
+  const purge = async () => {
+    const all = await own.list({ prefix: '', from: undefined, most: 1000 })
+    const due = all.rows.filter(({ purgeAtMs = EVER }) => purgeAtMs < Date.now())
+    for (const { key } of due) own.delete(key)
+    return due.length
+  }
+  return Object.assign(own, { purge })
+}
+
 async function failuresOf(planted: Rows): Promise<readonly string[]> {
   const ends: Promise<string[]>[] = []
   rowsConformance('planted', () => planted, {
@@ -88,6 +99,12 @@ test.each<[string, string, Rows]>([
       rows.swap(key, version, { ...next, purgeAtMs: next.purgeAtMs ?? rows.peek(key)?.purgeAtMs }),
     ),
   ],
+  [
+    'a version that counts up',
+    'version',
+    swapping((key, version, next) => rows.swap(key, version, version ? { ...next, version: version + 1 } : next)),
+  ],
+  ['a purge that does not look again', 'a purge', purgingByKeys()],
   ['a body that is cut', 'largest', cutting],
 ])('the suite finds %s', async (_fault, title, planted) => {
   expect(await failuresOf(planted)).toEqual([expect.stringContaining(title)])

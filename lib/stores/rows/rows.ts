@@ -16,7 +16,7 @@ export interface Rows {
   readonly maxBodyBytes?: number | undefined
   /** The largest result, in bytes, if it must be smaller than a row allows. Default: what fits, up to 6 MiB. */
   readonly maxResultBytes?: number | undefined
-  /** The longest `retainMs` that the rows can keep to, in milliseconds. Default: any. */
+  /** The longest `retainMs` that the rows can keep to, in milliseconds. They must refuse a swap that they can't keep. Default: any. */
   readonly maxRetainMs?: number | undefined
   /** The pool or connection in which its requests wait. Stores with the same one share its limits. Default: one of its own. */
   readonly queue?: object | undefined
@@ -38,7 +38,10 @@ export interface Rows {
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped>
   /** Tells when the database has answered a part of a request. What times out then, or during the `rest`, has met no outage. */
   watch?(watcher: Watcher): void
-  /** Deletes at most so many rows whose time has come, and says how many. Left out where the database does that by itself. */
+  /**
+   * Deletes at most so many rows whose time has come, and says how many. The deletion itself must check the time: a swap may have revived
+   * the row. Left out where the database does that by itself.
+   */
   purge?(most: number): Promise<number>
   /**
    * The same rows in a transaction that the caller has opened; `client` runs its statements. Left out where there are none.

@@ -63,6 +63,28 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
       assert(kept === undefined || kept >= (purgeAtMs ?? Number.POSITIVE_INFINITY), `purgeAtMs is ${kept}, not ${purgeAtMs}`)
     }
   },
+  'a version is written as it is': async ({ rows, key, row, write }) => {
+    const { version } = row(1000)
+    await write(0)
+    await write(1, { version })
+    assert.equal((await rows.load(key)).row?.version, version)
+  },
+  'a purge spares the rows that are written meanwhile': async ({ rows, key, row }) => {
+    for (let round = 0; round < 10 && rows.purge; round++) {
+      const keys = Array.from({ length: 10 }, (_, n) => `${key}/${round}/${n}`)
+      const due = row(0, { purgeAtMs: row(0).version - 48 * HOUR_MS })
+      await Promise.all(keys.map((one) => rows.swap(one, undefined, due)))
+      const revive = async (one: string) => ((await rows.swap(one, due.version, row(1))).applied === true ? [one] : [])
+      // Either may fail, as the victim of a deadlock.
+      const all = await Promise.allSettled([
+        ...keys.slice(0, round).map(revive),
+        rows.purge(1000).then(() => []),
+        ...keys.slice(round).map(revive),
+      ])
+      for (const one of all.flatMap((end) => (end.status === 'fulfilled' ? end.value : [])))
+        assert((await rows.load(one)).row, 'A row in use was deleted. The deletion itself must check the time.')
+    }
+  },
   'the largest body is kept whole': async ({ rows, key, write }) => {
     const body = 'x'.repeat(Math.min(rows.maxBodyBytes ?? LARGEST_BODY, LARGEST_BODY))
     await write(0)
@@ -72,7 +94,7 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
 }
 
 /**
- * What `storeConformance` can't see of the `Rows` of one database: its clock, late and equal swaps, `purgeAtMs`, the largest body. It
+ * What `storeConformance` can't see of the `Rows` of one database: its clock, late and equal swaps, purges, the largest body. It
  * takes real time, and its rows are no records: give it a table that is only for tests. `open` is called for each case.
  *
  * @example
