@@ -465,6 +465,7 @@ describe('the port', () => {
     const [a, b, c] = three() as [MemoryRows, MemoryRows, MemoryRows]
     const refused = (option: string) => expect.objectContaining({ code: 'CONFIG_INVALID', option })
     expect(() => quorumStore([a, b])).toThrow(refused('members'))
+    expect(() => quorumStore([a, b, { ...down('c'), maxRetainMs: 1e9 }])).toThrow(refused('members'))
     expect(() => quorumStore([a, b, b])).toThrow(refused('members'))
     expect(() => quorumStore([quorumStore([a, b, c]), b, c] as never)).toThrow(/not stores/)
     expect(() => quorumStore([a, b, c], { keepMs: 1000 })).toThrow(refused('keepMs'))

@@ -110,6 +110,8 @@ function checkMembers(members: readonly Rows[]): void {
   if (!Array.isArray(members) || members.length < 3 || members.length > 9 || new Set(members).size < members.length)
     throw configInvalid('members', 'must be 3 to 9 different databases: of two, neither could fail.')
   if (!members.every(isRows)) throw configInvalid('members', 'must be rows, such as postgresRows({ … }), not stores.')
+  if (members.some(({ maxRetainMs }) => Number.isFinite(maxRetainMs)))
+    throw configInvalid('members', 'must keep each row for as long as the quorum says. Take rows without maxRetainMs.')
 }
 
 /** A round trip to another continent. No more without a reason, for the member may hang, and a result may be waiting for this look. */

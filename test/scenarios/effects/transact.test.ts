@@ -672,6 +672,13 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       /"ConditionExpresion" in item 0/,
     ],
     [
+      'an inherited condition, which a copy would drop',
+      (TableName) => [
+        { Delete: { __proto__: { ConditionExpression: 'attribute_exists(secret)' }, TableName, Key: { pk: 'x', sk: 'x' } } },
+      ],
+      /plain objects/,
+    ],
+    [
       'a condition beside its write',
       (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, ConditionExpression: 'attribute_exists(secret)' }],
       /"ConditionExpression" in item 0/,
