@@ -65,8 +65,10 @@ export function storedError(error: unknown, maxBytes: number): StoredResult {
   const chars = Math.min(MAX_ERROR_CHARS, 1024 + maxBytes / 6)
   const { name = 'Error', message = text(error), ...fields } = fieldsOf(error)
   const essentials = { name: text(name).slice(0, 256), message: text(message).slice(0, chars) }
-  const whole = readable(() => JSON.stringify({ ...essentials, ...fields }))
-  const body = whole !== undefined && whole.length <= 2 * chars ? whole : JSON.stringify(essentials)
+  const forms = [fields, { ...fields, headers: undefined }].map((more) =>
+    readable(() => JSON.stringify({ ...essentials, ...more })),
+  )
+  const body = forms.find((form) => form && form.length <= 2 * chars) ?? JSON.stringify(essentials)
   return { form: 'error', codec: jsonCodec.id, body: Buffer.from(body, 'utf8') }
 }
 

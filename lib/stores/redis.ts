@@ -231,7 +231,7 @@ function failure(error: unknown): AlonceError {
   const cause = Object(error).command || message !== said ? new Error(message) : error
   if (/\b(NOAUTH|WRONGPASS|NOPERM|ACL failure|user executing the script)\b/.test(message))
     return new AlonceError('STORE_DENIED', `Redis: ${message}`, { cause })
-  if (/DB index|SELECT is not allowed|unknown command/.test(message))
+  if (/DB index|SELECT is not allowed|[Uu]nknown (\w+ )?command/.test(message))
     return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause })
   if (message.startsWith('WRONGTYPE '))
     return new AlonceError('STORE_SCHEMA', `Redis: ${message} is no record. Find the program that has written it.`)

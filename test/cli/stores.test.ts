@@ -423,8 +423,18 @@ describe('doctor finds what is wrong', () => {
     })
   })
 
-  test.skipIf(serverMissing('redis'))('Redis: permissions that can’t be asked for', async () => {
+  test.skipIf(serverMissing('redis'))('I33 Redis: a command that is turned off is told, and is no outage', async () => {
     const redis = await startRedis(['--rename-command', 'RENAMENX', 'KEEP'])
+    onTestFinished(() => redis.stop())
+    await using store = await openStore(redis.url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
+    const pay = () => withIdempotency({ store, operation: 'pay', key: 'p1', onStoreUnavailable: 'run-unprotected' }, () => 'paid')
+    await pay()
+    await expect(pay()).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
+    expect((await wrongWith(redis.url))['redis.permissions']?.found).toContain('RENAMENX')
+  })
+
+  test.skipIf(serverMissing('redis'))('Redis: permissions that can’t be asked for', async () => {
+    const redis = await startRedis(['--rename-command', 'EVAL', 'RUN'])
     onTestFinished(() => redis.stop())
     expect(await wrongWith(redis.url)).toMatchObject({ 'redis.permissions': { found: expect.stringContaining('not checked') } })
   })

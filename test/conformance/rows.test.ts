@@ -42,6 +42,16 @@ const cutting = swapping((key, version, next) => rows.swap(key, version, { ...ne
 const coarse = new MemoryRows(() => Math.floor(Date.now() / 1000) * 1000)
 const widened = <S extends Seen>(seen: S): S => ({ ...seen, now: { ...seen.now, latest: seen.now.latest + 999 } })
 
+function neverAsZero(): Rows {
+  const own = new MemoryRows(Date.now)
+  return {
+    name: 'planted',
+    load: (key) => own.load(key).then(({ row, now }) => ({ now, row: row && { ...row, purgeAtMs: row.purgeAtMs || undefined } })),
+    swap: (key, version, next) => own.swap(key, version, { ...next, purgeAtMs: next.purgeAtMs ?? 0 }),
+    purge: (most) => own.purge(most),
+  }
+}
+
 function purgingByKeys(): Rows {
   const own = new MemoryRows(Date.now)
   const purge = async () => {
@@ -54,18 +64,11 @@ function purgingByKeys(): Rows {
 }
 
 async function failuresOf(planted: Rows): Promise<readonly string[]> {
-  const ends: Promise<string[]>[] = []
-  rowsConformance('planted', () => planted, {
-    describe: (_title, body) => body(),
-    it: (title, body) =>
-      ends.push(
-        body().then(
-          () => [],
-          () => [title],
-        ),
-      ),
-  })
-  return (await Promise.all(ends)).flat()
+  const cases = new Map<string, () => Promise<void>>()
+  rowsConformance('planted', () => planted, { describe: (_title, body) => body(), it: (title, body) => cases.set(title, body) })
+  const failed: string[] = []
+  for (const [title, body] of cases) await body().catch(() => failed.push(title))
+  return failed
 }
 
 test.each<[string, string, Rows]>([
@@ -105,6 +108,7 @@ test.each<[string, string, Rows]>([
     swapping((key, version, next) => rows.swap(key, version, version ? { ...next, version: version + 1 } : next)),
   ],
   ['a purge that does not look again', 'a purge', purgingByKeys()],
+  ['a never that is kept as 0', 'purgeAtMs', neverAsZero()],
   ['a body that is cut', 'largest', cutting],
 ])('the suite finds %s', async (_fault, title, planted) => {
   expect(await failuresOf(planted)).toEqual([expect.stringContaining(title)])

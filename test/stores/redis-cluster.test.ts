@@ -81,7 +81,7 @@ test.skipIf(missing)('doctor finds no error on either primary, and says which cl
     const findings = await diagnose({ kind: 'redis', name: server.url, client, rows: redisRows({ client }), close } as never)
     told.push(findings.flatMap(({ check, severity }) => (severity === 'ok' ? [] : `${severity} ${check}`)).join())
   }
-  expect(told).toEqual(['', 'warning redis.cluster'])
+  expect(told).toEqual(['warning redis.cluster', 'warning redis.cluster'])
 })
 
 test.skipIf(missing).each(['', 'é:', '{shop}:', '{}{a}', '}{', '{{a}}', '{a\nb}'])(

@@ -204,7 +204,9 @@ test('I26 a final error is cut to fit its row', async () => {
       ? Promise.reject(unanswered('rows', new Error('refused'), false))
       : rows.swap(key, version, next)
   const store = rowStore({ name: 'rows', maxBodyBytes, load: (key) => rows.load(key), swap }, { runtime: world.client() })
-  const decline = vi.fn(() => Promise.reject(Object.assign(new Error('拒'.repeat(30_000)), { status: 402 })))
+  const decline = vi.fn(() =>
+    Promise.reject(Object.assign(new Error('拒'.repeat(30_000)), { status: 402, headers: { link: invoice } })),
+  )
   for (const _call of [1, 2]) {
     await expect(world.run(withIdempotency({ ...options(store), onError: 'store' }, decline))).rejects.toMatchObject({
       status: 402,

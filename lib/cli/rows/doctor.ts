@@ -12,7 +12,7 @@ import { durationText, megabytes } from '../format.ts'
 import { pagesOf } from './pages.ts'
 import { poolerFindings } from './pooler.ts'
 import { CREATE_TABLE, postgresFindings } from './postgres.ts'
-import { redisFindings, SHARD } from './redis.ts'
+import { redisFindings } from './redis.ts'
 
 /** Checks the database, and changes nothing. */
 export async function diagnose(database: Database): Promise<readonly Finding[]> {
@@ -34,7 +34,8 @@ async function findingsOrFailure(database: Single): Promise<readonly Finding[]> 
     return [...findings, await clockFinding(database)]
   } catch (error) {
     const found = withoutArguments(error instanceof Error ? error.message : String(error))
-    if (found.startsWith('Redis: MOVED ')) return [...findings, SHARD]
+    // Another shard has the probe's key.
+    if (found.startsWith('Redis: MOVED ') && findings.some(({ check }) => check === 'redis.cluster')) return findings
     const advice = found.startsWith('NOPERM') ? 'Allow that with ACL SETUSER.' : 'Check the URL and the network.'
     const remedy = isAlonceError(error) ? undefined : advice
     const check = `${kind}.server`

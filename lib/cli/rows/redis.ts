@@ -13,6 +13,7 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
   const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
   if ((await setting('replica-read-only')) === 'no') all.push(writableReplica(info))
   if (isFrom(info, '8.2') && Number(await setting('io-threads')) > 1) all.push(THREADS)
+  if (info.get('cluster_enabled') === '1' && !(await isOnlyShard(redis))) all.push(SHARD)
   return [...all, ...fullMemory(info), ...(await defaultUser(redis, info)), ...(await permissions(redis))]
 }
 
@@ -20,11 +21,14 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
 const isFrom = (info: Info, version: string): boolean =>
   (info.get('redis_version') ?? '').localeCompare(version, 'en', { numeric: true }) >= 0
 
-export const SHARD: Finding = {
+const isOnlyShard = async ({ client }: Redis): Promise<boolean> =>
+  infoOf(await client.sendCommand(['CLUSTER', 'INFO']).then(String, () => '')).get('cluster_size') === '1'
+
+const SHARD: Finding = {
   check: 'redis.cluster',
   severity: 'warning',
-  found: 'this is one of several primaries: openStore and the command line reach only its keys, and its clock is not checked',
-  remedy: 'Pass the Cluster of ioredis to redisStore, and run this for each primary.',
+  found: 'this is a node of a cluster: openStore and the command line reach only its keys',
+  remedy: 'With several primaries, pass the Cluster of ioredis to redisStore, and run this for each.',
 }
 
 const THREADS: Finding = {
@@ -57,10 +61,11 @@ async function defaultUser({ client, prefix = 'alonce:' }: Redis, info: Info): P
   }
 }
 
-/** The commands that only a row needs, and that the user lacks. Redis tells that from version 7 on. No key: it may be another shard's. */
-const DENIED = `local denied = {}
-for _, command in ipairs({{'GET', ARGV[1]}, {'SET', ARGV[1], ''}, {'RENAMENX', ARGV[1], ARGV[1]}}) do
-  if not redis.acl_check_cmd(unpack(command)) then table.insert(denied, command[1]) end
+/** The commands that the user lacks, or the server. Redis tells that from version 7 on. No key: it may be another shard's. */
+const DENIED = `local denied, may, key = {}, assert(redis.acl_check_cmd), ARGV[1]
+for _, command in ipairs({{'TYPE', key}, {'GET', key}, {'SET', key, ''}, {'HDEL', key, key}, {'RENAMENX', key, key}}) do
+  local isKnown, isAllowed = pcall(may, unpack(command))
+  if not (isKnown and isAllowed) then table.insert(denied, command[1]) end
 end
 return table.concat(denied, ', ')`
 
@@ -73,7 +78,14 @@ async function permissions({ client, prefix = 'alonce:' }: Redis): Promise<reado
     return [{ check, severity: 'note', found: 'not checked: this server does not tell them', remedy }]
   }
   const found = `this user may not run ${denied} on ${prefix}*`
-  return [{ check, severity: 'warning', found, remedy: 'If an application has this user, allow that with ACL SETUSER.' }]
+  return [
+    {
+      check,
+      severity: 'warning',
+      found,
+      remedy: 'If an application has this user, allow that with ACL SETUSER, or undo its rename-command.',
+    },
+  ]
 }
 
 type Info = ReadonlyMap<string, string>

@@ -58,9 +58,10 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
     for (const [n, days] of [1, 400, undefined, 1].entries()) {
       const purgeAtMs = days && row(n).untilMs + days * 24 * HOUR_MS
       await write(n, { purgeAtMs })
-      const kept = (await rows.load(key)).row?.purgeAtMs
+      await rows.purge?.(1000)
+      const kept = ((await rows.load(key)).row ?? assert.fail(`A row with purgeAtMs ${purgeAtMs} is gone already`)).purgeAtMs
       // It may be rounded up.
-      assert(kept === undefined || kept >= (purgeAtMs ?? Number.POSITIVE_INFINITY), `purgeAtMs is ${kept}, not ${purgeAtMs}`)
+      assert(purgeAtMs ? Number(kept) >= purgeAtMs : kept === undefined, `purgeAtMs is ${kept}, not ${purgeAtMs}`)
     }
   },
   'a version is written as it is': async ({ rows, key, row, write }) => {
@@ -81,8 +82,9 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
         rows.purge(1000).then(() => []),
         ...keys.slice(round).map(revive),
       ])
-      for (const one of all.flatMap((end) => (end.status === 'fulfilled' ? end.value : [])))
-        assert((await rows.load(one)).row, 'A row in use was deleted. The deletion itself must check the time.')
+      const revived = all.flatMap((end) => (end.status === 'fulfilled' ? end.value : []))
+      for (const seen of await Promise.all(revived.map((one) => rows.load(one))))
+        assert(seen.row, 'A row in use was deleted. The deletion itself must check the time.')
     }
   },
   'the largest body is kept whole': async ({ rows, key, write }) => {
