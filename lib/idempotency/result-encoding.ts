@@ -1,4 +1,4 @@
-import { isMap, isNativeError, isSet, isUint8Array } from 'node:util/types'
+import { isMap, isNativeError, isSet, isTypedArray, isUint8Array } from 'node:util/types'
 import { isPlain, readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { isPromise } from '../events.ts'
@@ -191,7 +191,7 @@ function refuseHollow(name: string, value: unknown): unknown {
 
 /** Whether JSON loses what it holds: a `Map`, an error, a promise, a response, a stream, an `Observable`. */
 export function isHollow(value: object, mayBeEmpty = false): boolean {
-  if (Array.isArray(value) || ArrayBuffer.isView(value)) return false
+  if (Array.isArray(value) || isTypedArray(value)) return false
   if (isPlain(value)) return Object.hasOwn(value, Symbol.asyncIterator)
   if (isNativeError(value) || isPromise(value) || isMap(value) || isSet(value)) return true
   if ([Symbol.asyncIterator, 'pipe', 'bodyUsed'].some((name) => name in value)) return true

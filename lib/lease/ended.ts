@@ -75,7 +75,7 @@ export function saysNotNow(error: unknown): boolean {
   if (error instanceof AggregateError && error.errors.length > 0) return error.errors.every(saysNotNow)
   if (error instanceof Error && 'suppressed' in error && 'error' in error)
     return [error.error, error.suppressed].every(saysNotNow)
-  return isAlonceError(error) ? !hasRun(error) : error instanceof Error && ABORTS.includes(error.name)
+  return isAlonceError(error) ? !hasRun(error) : ABORTS.includes(readable(() => Object(error).name))
 }
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */

@@ -272,6 +272,11 @@ describe('the store', () => {
   })
 })
 
+test.each(['--endpoint', '--region'])('powertools refuses an empty %s too', async (option) => {
+  const printed = await type({}, 'powertools', 'p1', '--key-prefix', 'charge', '--table', 'old', option, '')
+  expect(printed).toMatchObject({ status: 2, err: expect.stringContaining(`${option} is empty`) })
+})
+
 test('doctor takes a URI of SQLite, as the store does', async () => {
   expect((await type({}, 'doctor', '--store', `sqlite:file:${join(folder, 'uri.db')}`)).status).toBe(0)
 })

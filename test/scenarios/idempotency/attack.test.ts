@@ -1,4 +1,5 @@
 import { EventEmitter, once } from 'node:events'
+import { runInNewContext } from 'node:vm'
 import {
   AlonceError,
   currentOperation,
@@ -522,10 +523,12 @@ describe.each(backends)('on $name', (backend) => {
     expect(await charge(() => 'paid')).toEqual({ value: 'paid' })
   })
 
+  const foreignAbort: unknown = runInNewContext("Object.assign(new Error(), { name: 'AbortError' })")
   const hasRun = new AlonceError('CONFIG_INVALID', 'The function has run', { maybeApplied: true })
   test.each([
     ['that say "not now" is no final error', [], { value: 'paid' }],
     ['within another is none either', [new AggregateError([AbortSignal.abort().reason])], { value: 'paid' }],
+    ['of another realm, as under Jest, is none either', [foreignAbort], { value: 'paid' }],
     ['that says "it has run" is final', [hasRun], { error: { name: 'AggregateError' } }],
     ['with a refusal among them is final', [new Error('declined')], { error: { name: 'AggregateError' } }],
   ])('I45 an AggregateError of failures %s', async (_, others, second) => {

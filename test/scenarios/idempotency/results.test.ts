@@ -120,6 +120,7 @@ describe.each(backends)('results on $name', (backend) => {
     ['a response of node-fetch', Object.assign(Object.create({ bodyUsed: false }), { size: 0 })],
     ['a stream', new ReadableStream()],
     ['an Observable', new Observable(() => undefined)],
+    ['a DataView', { bytes: new DataView(new ArrayBuffer(4)) }],
     ['a Blob', { file: new Blob(['x']) }],
     ['a promise that nobody has awaited', { receipt: Promise.resolve('r1') }],
     ['an object that iterates later', { async *[Symbol.asyncIterator]() {} }],
