@@ -25,10 +25,11 @@ export const LOAD: string = `${LOOK} redis.call(${NO_CHANGE}) ${SMALL_ROW}`
 export const FETCH: string = `${LOOK} redis.call(${NO_CHANGE}) ${ROW}`
 
 // A primary that takes no writes still replays. But one without replicas may be deposed: a holder would believe that it has lost.
+// MISCONF hides that, and on Valkey READONLY too.
 const NOT_ON_REPLICA = `local e = redis.pcall(${NO_CHANGE})
 local said = type(e) == 'table' and e.err or ''
 if said:match('ACL failure') or said:match('user executing') or said:match('NOPERM') or said:match('Unknown') then return e end
-local why = said:match('READONLY') or expected ~= '' and said:match('NOREPLICAS')
+local why = said:match('READONLY') or expected ~= '' and (said:match('NOREPLICAS') or said:match('MISCONF'))
 if why then return redis.error_reply(why .. ' This server may be behind') end`
 
 /**

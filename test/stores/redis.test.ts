@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { appendFileSync } from 'node:fs'
+import { appendFileSync, mkdirSync } from 'node:fs'
 import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
@@ -128,6 +128,23 @@ test.skipIf(missing)('I1 docs/guides/redis.md: after a crash within a transactio
   await redis.kill()
   await redis.start()
   expect(await pay('second')).toBe('first')
+})
+
+// Needs Redis.
+test.skipIf(missing)('a server whose snapshot has failed replays, but tells no holder of a loss: it may be deposed', async () => {
+  const redis = await startRedis(['--save', '3600 1'])
+  onTestFinished(() => redis.stop())
+  const client = quiet(new Redis(redis.url))
+  const rows = redisRows({ client })
+  const next = { ...row(1), untilMs: EVER }
+  await rows.swap('done', undefined, next)
+  mkdirSync(`${Object.values(Object(await client.config('GET', 'dir'))).at(-1)}/dump.rdb`)
+  await client.bgsave()
+  await expect.poll(() => client.info()).toContain('rdb_last_bgsave_status:err')
+  await client.config('SET', 'min-replicas-to-write', '1')
+  expect.soft(await rows.swap('done', undefined, next)).toMatchObject({ applied: false })
+  await expect.soft(rows.swap('held', 7, next)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false })
+  await redis.kill()
 })
 
 // Needs Redis.
