@@ -22,7 +22,7 @@ const SERVICE = /^[\w.:/ -]{1,255}$/
 const OPERATION = /^[^'"\\]{1,255}$/
 
 /**
- * Metrics of a service. Its functions must pass `powertoolsEvents({ metrics })` as `onEvent`.
+ * Metrics of a service. Its functions must pass `powertoolsEvents({ logger, metrics })` as `onEvent`.
  *
  * Without an operation, a metric is a query of Metrics Insights over all operations. Both kinds can have alarms.
  *

@@ -6,6 +6,7 @@ import type { SQSRecord } from 'aws-lambda'
 import { describe, expect, test, vi } from 'vitest'
 import type { LambdaContext } from '../../../lib/lease/invocation.ts'
 import { backends } from '../../support/backends.ts'
+import { World } from '../../support/world.ts'
 import { LEASE, work } from '../idempotency/stage.ts'
 import { failing, message, open, orderOf } from './stage.ts'
 
@@ -283,9 +284,10 @@ test.each([
   ['queue', 'api'],
   ['api', 'queue'],
 ] as const)('docs/guides/queues.md: a payment that the %s has made is shared with the %s', async (...order) => {
-  const store = memoryStore()
+  const world = new World()
+  const store = memoryStore({ runtime: world.client() })
   const charge = vi.fn(async (id: string) => `receipt of ${id}`)
-  const pay = makeIdempotent(charge, { store, operation: 'pay', key: (id) => id })
+  const pay = makeIdempotent(charge, { store, operation: 'pay', key: (id) => id, retainMs: 15 * 86_400_000 })
   const consume = idempotentBatch(() => pay('p1'), { store, operation: 'consume', key: ({ messageId }) => messageId })
   const entrances = {
     api: async () => expect(await pay('p1')).toBe('receipt of p1'),
@@ -294,6 +296,6 @@ test.each([
         batchItemFailures: [],
       }),
   }
-  for (const name of order) await entrances[name]()
+  for (const name of order) await entrances[name]().then(() => world.advance(14 * 86_400_000))
   expect(charge).toHaveBeenCalledOnce()
 })
