@@ -131,16 +131,23 @@ function guardListeners(): () => void {
 const warnOf =
   (name: string) =>
   (error: unknown): void =>
-    emitWarning(`alonce: ${name} failed: ${error instanceof Error ? error.message : 'not an Error'}`)
+    quietly(() => emitWarning(`alonce: ${name} failed: ${error instanceof Error ? error.message : 'not an Error'}`))
 
 export const isPromise = (value: unknown): value is PromiseLike<unknown> =>
   Object(value) === value && typeof (value as { then?: unknown }).then === 'function'
+
+/** A promise is refused where its value is needed. Should it reject as well, nobody is there to hear it, and the process would end. */
+export function unrejected<T>(value: T): T {
+  if (isPromise(value)) value.then(ignore, ignore)
+  return value
+}
 
 /** Calls a user's hook that nothing depends on: an error or a rejection becomes a process warning. */
 export function callHook(name: string, hook: () => unknown): void {
   try {
     const result = hook()
-    if (isPromise(result)) result.then(undefined, warnOf(name))
+    // The reply of Fastify is a thenable that needs both functions.
+    if (isPromise(result)) result.then(ignore, warnOf(name))
   } catch (error) {
     warnOf(name)(error)
   }
@@ -149,9 +156,8 @@ export function callHook(name: string, hook: () => unknown): void {
 /** Asks a user's hook that must answer at once. `otherwise` counts when it fails or returns a promise, and a process warning tells. */
 export function askHook<T>(name: string, hook: () => T, otherwise: T): T {
   try {
-    const answer = hook()
+    const answer = unrejected(hook())
     if (!isPromise(answer)) return answer
-    answer.then(undefined, () => undefined)
     throw new Error('it must answer at once, and returned a promise')
   } catch (error) {
     warnOf(name)(error)

@@ -3,7 +3,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { type AlonceEvent, emit, emitWarning } from '../lib/events.ts'
+import { type AlonceEvent, askHook, emit, emitWarning } from '../lib/events.ts'
 
 const event = (name: AlonceEvent['event']): AlonceEvent => ({ event: name, kind: 'lock', store: 'memory', key: 'lock/a' })
 
@@ -18,6 +18,23 @@ describe('events', () => {
     emit(event('completion-failed'), undefined)
     // Node would print it through the same console.
     expect(warning).not.toHaveBeenCalled()
+  })
+
+  test('I37 a hook may return a thenable that calls back unchecked, as the reply of Fastify does', () => {
+    const waiting: (() => void)[] = []
+    // biome-ignore lint/suspicious/noThenProperty: it is the subject
+    const reply = { then: (fulfilled: () => void) => waiting.push(fulfilled) }
+    vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+    emit(event('replayed'), () => reply)
+    askHook<unknown>('storeWhen', () => reply, true)
+    expect(waiting).toEqual([expect.any(Function), expect.any(Function)])
+  })
+
+  test('I37 a listener may fail with an error whose message is no text', () => {
+    const fail = (): never => {
+      throw Object.assign(new Error(), { message: Object.create(null) })
+    }
+    expect(() => emit(event('started'), fail)).not.toThrow()
   })
 
   test('are published on a diagnostics channel of their name', () => {

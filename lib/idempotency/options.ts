@@ -11,7 +11,7 @@ import {
   wholeNumber,
 } from '../check.ts'
 import { configInvalid } from '../errors.ts'
-import { askHook, isPromise, type OnEvent } from '../events.ts'
+import { askHook, isPromise, type OnEvent, unrejected } from '../events.ts'
 import { resultOf, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
@@ -256,12 +256,6 @@ function ofArguments<A extends readonly unknown[], T>(
   return fn && ((args) => unrejected(computed<A, T>(fn, args as A)))
 }
 
-/** A promise is refused where its value is needed. Should it reject as well, nobody is there to hear it, and the process would end. */
-export function unrejected<T>(value: T): T {
-  if (isPromise(value)) value.then(undefined, () => undefined)
-  return value
-}
-
 function retentionOf(given: number | undefined, { capabilities }: Store): number {
   const retainMs = rounded('retainMs', given, [1, MAX_RETAIN_MS]) ?? DAY_MS
   if (retainMs > (capabilities.maxRetainMs ?? retainMs))
@@ -311,7 +305,8 @@ function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan,
   if (typeof given === 'object' && typeof given?.reconcile === 'function') {
     // `{ reconcile: this.reconcile }` is not the method's object: it would read `undefined` there, and decide by that.
     const self = isPlain(given) && Reflect.ownKeys(given).length === 1 ? undefined : given
-    return { hold: true, reconcile: async (crashed) => awaited(await computed(given.reconcile, [crashed], self)) }
+    const { reconcile } = given
+    return { hold: true, reconcile: async (crashed) => awaited(await computed(reconcile, [crashed], self)) }
   }
   if (given === 'retry' || given === 'hold') return { hold: given === 'hold', reconcile: undefined }
   throw configInvalid('onCrash', 'must be "retry", "hold" or { reconcile }, a function.')

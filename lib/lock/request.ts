@@ -1,5 +1,5 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
-import { type AlonceEvent, emit, isPromise, type LockEventName } from '../events.ts'
+import { type AlonceEvent, emit, type LockEventName, unrejected } from '../events.ts'
 import { isInOperation, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
 import { type KeyPart, lockKey, lockName } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
@@ -27,8 +27,7 @@ export function lockRequests<A extends readonly unknown[]>(
   key: KeyPart,
   context: LambdaContext | undefined,
 ): readonly [LockRequest, ...LockRequest[]] {
-  // It is refused below. Should it reject as well, nobody is there to hear it, and the process would end.
-  if (isPromise(key)) key.then(undefined, () => undefined)
+  unrejected(key)
   const limit = TimeLimit.ofInvocation(context, readClock(settings.store.runtime.clock))
   const sharesLimit = limit.isSet && isInOperation(context)
   const requestId = typeof context?.awsRequestId === 'string' ? context.awsRequestId.slice(0, MAX_REQUEST_ID) : undefined

@@ -1,8 +1,8 @@
 import { configInvalid } from '../errors.ts'
-import type { IdempotencyOptions } from '../idempotency/options.ts'
-import type { LockOptions } from '../lock/options.ts'
+import { type IdempotencyOptions, planOf } from '../idempotency/options.ts'
+import { type LockOptions, lockSettings } from '../lock/options.ts'
 import type { Rejecting } from '../lock/with-lock.ts'
-import { makeIdempotent, makeLocked } from './wrap.ts'
+import { idempotentBy, lockedBy } from './wrap.ts'
 
 // `any` stands for what the decorated method says: `unknown` would refuse every method that annotates its parameters, and every
 // key that does not annotate its own.
@@ -45,7 +45,8 @@ export function Locked<A extends Any[] = Any[]>(options: LockOptions<A> & Reject
 export function Locked<A extends Any[] = Any[]>(options: LockOptions<A>): SkippingMethodDecorator<A>
 export function Locked(options: LockOptions<Any[]>, ...more: never[]): AsyncMethodDecorator<Any[]> {
   refuseBare('Locked', more)
-  return decorator('Locked', (method) => makeLocked(method, options))
+  const settings = lockSettings(options, 'makeLocked')
+  return decorator('Locked', (method) => lockedBy(settings, method))
 }
 
 /**
@@ -63,7 +64,9 @@ export function Locked(options: LockOptions<Any[]>, ...more: never[]): AsyncMeth
 export function Idempotent<A extends Any[] = Any[]>(options: IdempotencyOptions<A>): AsyncMethodDecorator<A>
 export function Idempotent(options: IdempotencyOptions<Any[]>, ...more: never[]): AsyncMethodDecorator<Any[]> {
   refuseBare('Idempotent', more)
-  return decorator('Idempotent', (method) => makeIdempotent(method, options))
+  // At once: the standard makes all decorators of a class before it applies one, and their options may be one object.
+  const plan = planOf(options)
+  return decorator('Idempotent', (method) => idempotentBy(plan, method))
 }
 
 /** Without parentheses it is called as the decorator itself. The legacy standard would leave the method unprotected, without a word. */

@@ -13,9 +13,9 @@ import {
 } from '../check.ts'
 import type { ToFind } from '../idempotency/crashed-attempt.ts'
 import { runOnce } from '../idempotency/once.ts'
-import { type IdempotencyOptions, planOf } from '../idempotency/options.ts'
+import { type IdempotencyOptions, type Plan, planOf } from '../idempotency/options.ts'
 import { findContext } from '../lease/invocation.ts'
-import { type LockOptions, lockSettings } from '../lock/options.ts'
+import { type LockOptions, type LockSettings, lockSettings } from '../lock/options.ts'
 import { enter, type Rejecting, runUnder, settingsFor } from '../lock/with-lock.ts'
 import type { KeyPart } from '../records/key.ts'
 
@@ -34,8 +34,14 @@ export function makeIdempotent<This, A extends unknown[], R>(
   fn: (this: This, ...args: A) => R,
   options: IdempotencyOptions<A, NoInfer<Awaited<R>>, ToFind<R>>,
 ): (this: This, ...args: A) => Promise<Awaited<R>> {
+  return idempotentBy(planOf(options), fn)
+}
+
+export function idempotentBy<This, A extends unknown[], R>(
+  plan: Plan,
+  fn: (this: This, ...args: A) => R,
+): (this: This, ...args: A) => Promise<Awaited<R>> {
   checkOnce(fn, 'fn')
-  const plan = planOf(options)
   const idempotent = async function (this: This, ...args: A): Promise<Awaited<R>> {
     checkCall(...args)
     refuseFramework(fn, args)
@@ -90,8 +96,14 @@ export function makeLocked<A extends unknown[], R, T = unknown>(
   fn: (this: T, ...args: A) => R,
   options: LockOptions<A>,
 ): (this: T, ...args: A) => Promise<Awaited<R> | undefined> {
+  return lockedBy(lockSettings(options, 'makeLocked'), fn)
+}
+
+export function lockedBy<A extends unknown[], R, T>(
+  settings: LockSettings<A>,
+  fn: (this: T, ...args: A) => R,
+): (this: T, ...args: A) => Promise<Awaited<R> | undefined> {
   checkWrappable(fn, 'fn')
-  const settings = lockSettings(options, 'makeLocked')
   const { key } = settings
   async function locked(this: T, ...args: A): Promise<Awaited<R> | undefined> {
     checkCall(...args)

@@ -1,4 +1,4 @@
-import { AlonceError, electLeader, withIdempotency } from 'alonce'
+import { AlonceError, electLeader, makeIdempotent, withIdempotency } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { expect, test, vi } from 'vitest'
@@ -95,4 +95,13 @@ test('a leader that is stopped with a reason of its own does not fail by a look-
   const onLeading = () => pay().finally(() => stop.abort('SIGTERM'))
   await later(pay)
   expect(await later(() => electLeader({ ...common, key: 'leader', signal: stop.signal }, { onLeading }))).toBeUndefined()
+})
+
+test('a function keeps its reconcile when the options are merged anew for another', async () => {
+  const { options, later } = setUp(undefined)
+  const onCrash = { reconcile: () => ({ result: 'charged' }) }
+  const pay = makeIdempotent((): Promise<string> => charge(), { ...options, key: () => 1, onCrash })
+  onCrash.reconcile = () => ({ result: 'refunded' })
+  await later(pay)
+  expect(await later(pay)).toBe('charged')
 })

@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { currentLock } from 'alonce'
 import { Idempotent, Locked } from 'alonce/decorators'
 import { memoryStore } from 'alonce/memory'
 import { build } from 'esbuild'
@@ -155,4 +156,20 @@ test.each([
   const value = Object.assign(async () => original(), { original, [Symbol('@feathersjs/hooks')]: {} })
   const refusal = { code: 'CONFIG_INVALID', option, message: expect.stringContaining('@hooks') }
   expect(() => decorate({}, 'create', { value })).toThrow(expect.objectContaining(refusal))
+})
+
+test('options are read at once: the standard makes all decorators of a class before it applies the first', async () => {
+  const store = memoryStore()
+  const [once, alone] = [{ store, key: () => 'p1' }, { store }]
+  const made = ['charge', 'refund'].map((name) => [
+    Idempotent(Object.assign(once, { operation: name })),
+    Locked(Object.assign(alone, { key: name })),
+  ])
+  const names = []
+  for (const decorators of made) {
+    const method = { value: async () => currentLock().name }
+    for (const decorate of decorators) Reflect.apply(decorate, undefined, [{}, 'method', method])
+    names.push(await method.value())
+  }
+  expect(names).toEqual(['charge', 'refund'])
 })

@@ -1,8 +1,8 @@
 import { METHODS, STATUS_CODES } from 'node:http'
 import { checkUnary, computed, readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
-import { askHook } from '../../events.ts'
-import { type IdempotencyOptions, type Payload, type Plan, planOf, unrejected } from '../../idempotency/options.ts'
+import { askHook, unrejected } from '../../events.ts'
+import { type IdempotencyOptions, type Payload, type Plan, planOf } from '../../idempotency/options.ts'
 import { type Asked, defaultFingerprint } from './request.ts'
 
 /**

@@ -1,8 +1,7 @@
 import type middy from '@middy/core'
 import { callable, readable, synchronous } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
-import { callHook, isPromise } from '../../events.ts'
-import { unrejected } from '../../idempotency/options.ts'
+import { callHook, isPromise, unrejected } from '../../events.ts'
 import {
   detachContext,
   type Ending,

@@ -111,7 +111,7 @@ test('I36 the types refuse a text as key or scope, and what is no plain JSON as 
   ]
   for (const attempt of attempts) expect(attempt).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID' }))
   // @ts-expect-error: a function of the event
-  Idempotent<[Payment]>({ ...valid, key: 'id' })
+  expect(() => Idempotent<[Payment]>({ ...valid, key: 'id' })).toThrow('must be a function')
   // @ts-expect-error: an async function returns a promise
   expect(() => makeIdempotent(charge, { ...valid, fingerprint: async () => 1 })).toThrow(configInvalid('fingerprint'))
   // @ts-expect-error: a Map is {} as JSON
