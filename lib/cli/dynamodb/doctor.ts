@@ -261,21 +261,13 @@ export function clockFinding({ wallMs, server }: ClockSeen): Finding {
   return { check, severity: 'note', found, remedy: 'Leases do not depend on it. Synchronize it with NTP anyway.' }
 }
 
-/** The store's own client ignores these settings: it makes one attempt per request, and the store retries. */
+/** The store retries by itself, and ignores these settings of its own client, and of one in adaptive mode. */
 async function retryFinding({ config }: DynamoDBClient): Promise<Finding> {
   const check = 'sdk.retries'
   const attempts = await config.maxAttempts()
   const mode = typeof config.retryMode === 'function' ? await config.retryMode() : config.retryMode
   const found = `${attempts} attempts in mode "${mode}", for a client that you pass to dynamodbStore()`
-  if (mode === 'adaptive') {
-    return {
-      check,
-      severity: 'warning',
-      found,
-      remedy: 'Adaptive mode delays all requests when some are throttled, also renewals. Use mode "standard" for this client.',
-    }
-  }
-  if (attempts > 5) {
+  if (attempts > 5 && mode !== 'adaptive') {
     return {
       check,
       severity: 'warning',

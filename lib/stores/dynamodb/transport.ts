@@ -127,6 +127,7 @@ interface SdkClient extends CommandSender {
     readonly systemClockOffset: number
     readonly region: () => Promise<string>
     readonly credentials: Source
+    readonly retryStrategy?: () => Promise<{ readonly mode?: string }>
     readonly requestHandler: HttpHandler & { handle(request: unknown, options: object): Promise<HandlerResult> }
   }
 }
@@ -135,7 +136,7 @@ interface SdkClient extends CommandSender {
 const INNERMOST = { step: 'deserialize', priority: 'low', name: 'alonceRequests' } as const
 
 /** In the place of the SDK's: its signing has to stand after something of this name. */
-const NO_RETRIES = { step: 'finalizeRequest', priority: 'high', name: 'retryMiddleware' } as const
+const NO_RETRIES = { step: 'finalizeRequest', priority: 'high', name: 'retryMiddleware', override: true } as const
 
 export function clientOf({ client, clientConfig }: Settings): Client {
   if (!client) return ownClient(clientConfig)
@@ -146,7 +147,11 @@ export function clientOf({ client, clientConfig }: Settings): Client {
 export const throughClient =
   (client: CommandSender): Transport =>
   async (command, log) => {
-    ;(command as SdkCommand).middlewareStack?.add((next) => (args) => log.note(args, () => next(args)), INNERMOST)
+    const { middlewareStack } = command as SdkCommand
+    const strategy = (client as Partial<SdkClient>).config?.retryStrategy?.()
+    middlewareStack?.add((next) => (args) => log.note(args, () => next(args)), INNERMOST)
+    // Its rate limiter knows no abort: after a moment of throttling, results would wait behind requests that were given up.
+    if (strategy && (await strategy).mode === 'adaptive') middlewareStack?.add((next) => next, NO_RETRIES)
     return client.send(command, { abortSignal: log.abort.signal })
   }
 

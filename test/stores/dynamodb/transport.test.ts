@@ -1,10 +1,12 @@
 import { Readable } from 'node:stream'
-import { describe, expect, test } from 'vitest'
+import { DynamoDBClient, ListTablesCommand } from '@aws-sdk/client-dynamodb'
+import { describe, expect, test, vi } from 'vitest'
 import type { LockAcquire } from '../../../lib/records/command.ts'
 import { lockKey } from '../../../lib/records/key.ts'
 import type { RecordKey, StoredResult } from '../../../lib/records/record.ts'
 import { sleep, systemRuntime } from '../../../lib/runtime.ts'
 import { dynamodbStore } from '../../../lib/stores/dynamodb/store.ts'
+import { PATIENT } from '../../support/patience.ts'
 import { World } from '../../support/world.ts'
 
 /**
@@ -31,7 +33,7 @@ interface Reply {
 type Answer = Reply | Error
 type Handle = (request: HandlerRequest, options: { readonly abortSignal?: AbortSignal }) => Answer | Promise<Answer>
 
-function storeOver(handle: Handle, runtime = systemRuntime) {
+function configOver(handle: Handle) {
   const requestHandler = {
     handle: async (request: HandlerRequest, options: { readonly abortSignal?: AbortSignal }) => {
       const answer = await handle(request, options)
@@ -45,9 +47,11 @@ function storeOver(handle: Handle, runtime = systemRuntime) {
     httpHandlerConfigs: () => ({}),
   }
   const credentials = { accessKeyId: 'local', secretAccessKey: 'local' }
-  const clientConfig = { region: 'eu-central-1', credentials, requestHandler: requestHandler as never, maxAttempts: 5 }
-  return dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
+  return { region: 'eu-central-1', credentials, requestHandler: requestHandler as never, maxAttempts: 5 }
 }
+
+const storeOver = (handle: Handle, runtime = systemRuntime) =>
+  dynamodbStore({ tableName: 'alonce', clientConfig: configOver(handle), runtime })
 
 const acquire = (name: string): LockAcquire => ({
   type: 'lock.acquire',
@@ -182,4 +186,19 @@ describe('the store’s own client', () => {
     expect(signals.map((signal) => signal.aborted)).toEqual([true, false])
     expect(process.pendingTimers).toBe(0)
   })
+})
+
+test('nothing waits for the rate limiter of a caller’s client in adaptive mode, but the caller’s own requests', async () => {
+  const signatures: unknown[] = []
+  const config = configOver(({ headers }) => {
+    const isFirst = signatures.push(headers['authorization']) === 1
+    return isFirst ? { status: 400, body: { __type: 'ThrottlingException' } } : {}
+  })
+  const client = new DynamoDBClient({ ...config, retryMode: 'adaptive' })
+  const wait = vi.spyOn(Object(await client.config.retryStrategy()).rateLimiter, 'getSendToken')
+  await dynamodbStore({ tableName: 'alonce', client, ...PATIENT }).read(lockKey('a'))
+  expect(signatures).toEqual([expect.any(String), expect.any(String)])
+  expect(wait).not.toHaveBeenCalled()
+  await client.send(new ListTablesCommand())
+  expect(wait).toHaveBeenCalledOnce()
 })
