@@ -260,10 +260,12 @@ export class Attempt {
     if (await this.#wasReplaced(outcome)) throw replaced({ key: this.claim.call.key, cause: error })
   }
 
-  /** Gives the record back, whatever the policy: for a function that was never called. Never throws. */
+  /** For a function that was never called. Gives the record back, but not one that was held: it would be purged. Never throws. */
   async giveBack(): Promise<void> {
-    // A middleware may have taken steps.
-    if (!this.#ended) await this.#endBy(() => (this.#checkpoints ? this.#abandon() : this.#sendAbandon()))
+    if (this.#ended) return
+    if (this.claim.call.plan.reconcile && this.claim.started.crashed) this.isInDoubt = true
+    // `reconcile` or a middleware may have taken steps.
+    await this.#endBy(() => (this.#checkpoints ? this.#abandon() : this.#sendAbandon()))
   }
 
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */

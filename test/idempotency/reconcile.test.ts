@@ -1,7 +1,8 @@
-import { AlonceError, electLeader, makeIdempotent, withIdempotency } from 'alonce'
+import { AlonceError, currentOperation, electLeader, makeIdempotent, withIdempotency, withLock } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { expect, test, vi } from 'vitest'
+import { sleep } from '../../lib/runtime.ts'
 import { World } from '../support/world.ts'
 
 /** The first look-up fails, and the second finds the charge. */
@@ -104,4 +105,24 @@ test('a function keeps its reconcile when the options are merged anew for anothe
   onCrash.reconcile = () => ({ result: 'refunded' })
   await later(pay)
   expect(await later(pay)).toBe('charged')
+})
+
+test('a charge that reconcile has noted stays held if the function is never called: a free record would be purged', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const common = { store: memoryStore({ runtime }), onEvent: () => undefined }
+  const reconcile = vi.fn(async () => {
+    await currentOperation().checkpoint('charge', () => 'found')
+    await sleep(runtime.timer, 2000)
+    return 'retry' as const
+  })
+  const options = { ...common, operation: 'pay', key: 1, onCrash: { reconcile } }
+  const pay = () => withIdempotency(options, ({ checkpoint }) => checkpoint('charge', charge))
+  await expect(world.run(pay())).rejects.toThrow('no answer')
+  await world.advance(61_000)
+  const cutOff = world.run(withLock({ ...common, key: 'account', timeoutMs: 1000 }, pay))
+  await expect(cutOff).rejects.toMatchObject({ reason: 'deadline' })
+  await world.advance(3 * 86_400_000)
+  expect(await world.run(pay())).toBe('found')
+  expect(reconcile).toHaveBeenCalledTimes(2)
 })
