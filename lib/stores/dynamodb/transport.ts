@@ -140,18 +140,21 @@ const NO_RETRIES = { step: 'finalizeRequest', priority: 'high', name: 'retryMidd
 
 export function clientOf({ client, clientConfig }: Settings): Client {
   if (!client) return ownClient(clientConfig)
-  return { transport: throughClient(client), connections: connectionsOf((client as Partial<SdkClient>).config) }
+  const { config } = client as Partial<SdkClient>
+  const transport: Transport = async (command, log) => {
+    // Its rate limiter knows no abort: after a moment of throttling, results would wait behind requests that were given up.
+    if (typeof config?.retryStrategy === 'function' && (await config.retryStrategy())?.mode === 'adaptive')
+      (command as SdkCommand).middlewareStack?.add((next) => next, NO_RETRIES)
+    return throughClient(client)(command, log)
+  }
+  return { transport, connections: connectionsOf(config) }
 }
 
 /** The caller's client stays as it is: what we add, we add to each command. */
 export const throughClient =
   (client: CommandSender): Transport =>
   async (command, log) => {
-    const { middlewareStack } = command as SdkCommand
-    const strategy = (client as Partial<SdkClient>).config?.retryStrategy?.()
-    middlewareStack?.add((next) => (args) => log.note(args, () => next(args)), INNERMOST)
-    // Its rate limiter knows no abort: after a moment of throttling, results would wait behind requests that were given up.
-    if (strategy && (await strategy).mode === 'adaptive') middlewareStack?.add((next) => next, NO_RETRIES)
+    ;(command as SdkCommand).middlewareStack?.add((next) => (args) => log.note(args, () => next(args)), INNERMOST)
     return client.send(command, { abortSignal: log.abort.signal })
   }
 

@@ -202,3 +202,9 @@ test('nothing waits for the rate limiter of a caller’s client in adaptive mode
   await client.send(new ListTablesCommand())
   expect(wait).toHaveBeenCalledOnce()
 })
+
+test('a wrapper may show the configuration as it was given', async () => {
+  const real = new DynamoDBClient(configOver(() => ({})))
+  const client = { send: real.send.bind(real), config: { retryStrategy: await real.config.retryStrategy() } }
+  expect(await dynamodbStore({ tableName: 'alonce', client, ...PATIENT }).read(lockKey('a'))).toBeUndefined()
+})
