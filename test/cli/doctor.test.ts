@@ -1,9 +1,15 @@
 import { randomUUID } from 'node:crypto'
-import { CreateTableCommand, DeleteTableCommand, ScanCommand, type TableDescription } from '@aws-sdk/client-dynamodb'
+import {
+  CreateTableCommand,
+  DeleteTableCommand,
+  DynamoDBClient,
+  ScanCommand,
+  type TableDescription,
+} from '@aws-sdk/client-dynamodb'
 import { describe, expect, test } from 'vitest'
 import type { Finding } from '../../lib/cli/backend.ts'
 import { nodeFinding } from '../../lib/cli/doctor.ts'
-import { clockFinding, type Described, tableFindings } from '../../lib/cli/dynamodb/doctor.ts'
+import { clockFinding, type Described, retryFinding, tableFindings } from '../../lib/cli/dynamodb/doctor.ts'
 import { createTable } from '../../lib/stores/dynamodb/create-table.ts'
 import { dynamodbMissing, testTable } from '../support/dynamodb-table.ts'
 import { Cli, heldFor, lockRecord, newCli, PROGRAM, Running } from './command-line.ts'
@@ -282,4 +288,12 @@ describe('findings about a table', () => {
       'error',
     ])
   })
+})
+
+test.each([
+  ['standard', 5, 'ok'],
+  ['standard', 6, 'warning'],
+  ['adaptive', 3, 'note'],
+])('retries in mode %s with %i attempts: %s', async (retryMode, maxAttempts, severity) => {
+  expect(await retryFinding(new DynamoDBClient({ retryMode, maxAttempts }))).toMatchObject({ severity })
 })

@@ -262,12 +262,17 @@ export function clockFinding({ wallMs, server }: ClockSeen): Finding {
 }
 
 /** The store retries by itself, and ignores these settings of its own client, and of one in adaptive mode. */
-async function retryFinding({ config }: DynamoDBClient): Promise<Finding> {
+export async function retryFinding({ config }: DynamoDBClient): Promise<Finding> {
   const check = 'sdk.retries'
   const attempts = await config.maxAttempts()
   const mode = typeof config.retryMode === 'function' ? await config.retryMode() : config.retryMode
   const found = `${attempts} attempts in mode "${mode}", for a client that you pass to dynamodbStore()`
-  if (attempts > 5 && mode !== 'adaptive') {
+  if (mode === 'adaptive') {
+    const remedy =
+      'If a wrapper hides the "config" of that client, throttling costs results. Use mode "standard", or pass no client.'
+    return { check, severity: 'note', found, remedy }
+  }
+  if (attempts > 5) {
     return {
       check,
       severity: 'warning',
