@@ -1,6 +1,10 @@
-import { AlonceError, currentOperation, electLeader, makeIdempotent, withIdempotency, withLock } from 'alonce'
+import middy from '@middy/core'
+import { AlonceError, currentOperation, electLeader, makeIdempotent, type Store, withIdempotency, withLock } from 'alonce'
+import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
+import { aloncePlugin, idempotent } from 'alonce/middy'
+import type { Context } from 'aws-lambda'
 import { expect, test, vi } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
 import { World } from '../support/world.ts'
@@ -107,22 +111,57 @@ test('a function keeps its reconcile when the options are merged anew for anothe
   expect(await later(pay)).toBe('charged')
 })
 
-test('a charge that reconcile has noted stays held if the function is never called: a free record would be purged', async () => {
+interface Options {
+  readonly store: Store
+  readonly onEvent: () => void
+  readonly operation: string
+  readonly key: () => number
+  readonly onCrash: { reconcile(): Promise<'retry'> }
+}
+type Call = (options: Options, handler: () => Promise<unknown>, context: Context) => Promise<unknown>
+
+/** Entrances that do not get to their handler after a `reconcile` of two seconds, of the invocation's ten. */
+const CUT_OFF: { readonly [name: string]: Call } = {
+  'a lock around it ends': (options, handler) =>
+    withLock({ store: options.store, onEvent: options.onEvent, key: 'account', timeoutMs: 1000 }, () =>
+      withIdempotency(options, handler),
+    ),
+  'a batch runs out of time': (options, handler, context) => {
+    const record = { messageId: 'm', body: '', attributes: { ApproximateReceiveCount: '1' }, eventSourceARN: 'arn:aws:sqs:r:1:q' }
+    return idempotentBatch(handler, { ...options, minRemainingMs: 8500, onRecordFailure: () => undefined })(
+      { Records: [record] },
+      context,
+    )
+  },
+  'a later middleware answers': (options, handler, context) =>
+    middy(handler, aloncePlugin())
+      .use(idempotent(options))
+      .before(() => 'from a cache')({}, context as never),
+}
+
+test.each(Object.entries(CUT_OFF))('a charge that reconcile has noted stays held if %s', async (_, call) => {
   const world = new World()
   const runtime = world.client()
-  const common = { store: memoryStore({ runtime }), onEvent: () => undefined }
   const reconcile = vi.fn(async () => {
     await currentOperation().checkpoint('charge', () => 'found')
     await sleep(runtime.timer, 2000)
     return 'retry' as const
   })
-  const options = { ...common, operation: 'pay', key: 1, onCrash: { reconcile } }
-  const pay = () => withIdempotency(options, ({ checkpoint }) => checkpoint('charge', charge))
-  await expect(world.run(pay())).rejects.toThrow('no answer')
+  const options = {
+    store: memoryStore({ runtime }),
+    onEvent: () => undefined,
+    operation: 'pay',
+    key: () => 1,
+    onCrash: { reconcile },
+  }
+  const handler = vi.fn(() => currentOperation().checkpoint('charge', charge))
+  await expect(world.run(withIdempotency(options, handler))).rejects.toThrow('no answer')
   await world.advance(61_000)
-  const cutOff = world.run(withLock({ ...common, key: 'account', timeoutMs: 1000 }, pay))
-  await expect(cutOff).rejects.toMatchObject({ reason: 'deadline' })
-  await world.advance(3 * 86_400_000)
-  expect(await world.run(pay())).toBe('found')
+  const end = runtime.clock.wall() + 10_000
+  const context = { awsRequestId: 'r', getRemainingTimeInMillis: () => end - runtime.clock.wall() } as Context
+  await world.run(Promise.allSettled([call(options, handler, context)]))
+  expect([handler.mock.calls.length, reconcile.mock.calls.length]).toEqual([1, 1])
+  await world.advance(30 * 86_400_000)
+  expect(await world.run(withIdempotency(options, handler))).toBe('found')
   expect(reconcile).toHaveBeenCalledTimes(2)
 })

@@ -512,6 +512,11 @@ const bugs = {
   ],
   'idempotency/attempt.ts': [
     {
+      name: 'a hold is lifted when the function is not called after its reconciliation',
+      find: 'if (this.claim.call.plan.reconcile && this.claim.started.crashed) this.isInDoubt = true',
+      replace: '',
+    },
+    {
       name: 'an attempt that was taken over reports success',
       find: 'return (await this.#wasReplaced(outcome)) ? this.#successorsOutcome() : value',
       replace: 'return value',
@@ -586,7 +591,8 @@ const bugs = {
     {
       name: 'a failed reconciliation gives the record back',
       find: "    claim.report('reconcile-failed', details())\n    attempt.stop()",
-      replace: "    claim.report('reconcile-failed', details())\n    await attempt.giveBack()",
+      replace:
+        "    claim.report('reconcile-failed', details())\n    attempt.stop()\n    await giveBack(claim.call, { owner: claim.owner })",
     },
   ],
   'middleware/batch/in-order.ts': [
