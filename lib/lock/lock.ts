@@ -249,13 +249,14 @@ export class LeasedLock implements HeldLock {
     return this.#lease.end === undefined && this.#request.store === store && this.#request.key === key
   }
 
+  [Symbol.dispose](): void {
+    void this[Symbol.asyncDispose]()
+  }
+
+  // Last: in Jest on Node 22 both symbols are undefined, and the later method replaces the earlier.
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isDisposed = true
     await this.release()
-  }
-
-  [Symbol.dispose](): void {
-    void this[Symbol.asyncDispose]()
   }
 
   async #sendRelease(): Promise<void> {

@@ -178,7 +178,7 @@ export function lockSettings<A extends readonly unknown[]>(
   }
 }
 
-const LAMBDA_CONTEXT = "Lambda's context, with its method getRemainingTimeInMillis()"
+const LAMBDA_CONTEXT = "Lambda's context, with getRemainingTimeInMillis()"
 
 function checkKeys<A extends readonly unknown[]>(options: KeyOptions<A>): void {
   if (options.keys === undefined) {
