@@ -5,6 +5,7 @@ import {
   isPlain,
   labelText,
   oneOf,
+  readable,
   refuseUnknown,
   rounded,
   synchronous,
@@ -299,7 +300,7 @@ function failurePolicy({
 }
 
 const judgeOf = (policy: ErrorPolicy | undefined) => (error: unknown) =>
-  policy === 'store' && saysNotNow(error) ? undefined : policy
+  policy === 'store' && readable(() => saysNotNow(error)) ? undefined : policy
 
 function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan, 'hold' | 'reconcile'> {
   if (typeof given === 'object' && typeof given?.reconcile === 'function') {

@@ -65,7 +65,8 @@ export function storedError(error: unknown, maxBytes: number): StoredResult {
   const chars = Math.min(MAX_ERROR_CHARS, 1024 + maxBytes / 6)
   const { name = 'Error', message = text(error), ...fields } = fieldsOf(error)
   const essentials = { name: text(name).slice(0, 256), message: text(message).slice(0, chars) }
-  const forms = [fields, { ...fields, headers: undefined }].map((more) =>
+  const bare = { ...fields, headers: undefined }
+  const forms = [fields, bare, { ...bare, message: essentials.message.slice(0, chars / 6) }].map((more) =>
     readable(() => JSON.stringify({ ...essentials, ...more })),
   )
   const body = forms.find((form) => form && form.length <= 2 * chars) ?? JSON.stringify(essentials)

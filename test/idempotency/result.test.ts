@@ -1,6 +1,8 @@
 import { runInNewContext } from 'node:vm'
 import { gzipSync } from 'node:zlib'
-import { describe, expect, test } from 'vitest'
+import { makeIdempotent } from 'alonce'
+import { memoryStore } from 'alonce/memory'
+import { describe, expect, test, vi } from 'vitest'
 import {
   type Codec,
   jsonCodec,
@@ -101,6 +103,20 @@ test('an error keeps its name and a bounded message, and nothing else', async ()
   if (recalled.kind !== 'rethrow') throw new Error('expected an error')
   expect(recalled.error).toMatchObject({ name: 'TypeError', message: text(32_768) })
   expect(Object.keys(recalled.error as object)).toEqual([])
+})
+
+test('an error keeps its status, however much of its message JSON has to escape', async () => {
+  const stored = storedError(Object.assign(new Error('\0'.repeat(100_000)), { status: 402 }), 1e6)
+  expect(await recall(stored, jsonCodec, 'k')).toHaveProperty('error.status', 402)
+})
+
+test('an error that contains itself is stored like any other', async () => {
+  const error = new AggregateError([], 'declined')
+  error.errors.push(error)
+  const charge = vi.fn(() => Promise.reject(error))
+  const pay = makeIdempotent(charge, { store: memoryStore(), operation: 'pay', key: () => 1, onError: 'store' })
+  await expect(pay().catch(() => pay())).rejects.toThrow('declined')
+  expect(charge).toHaveBeenCalledOnce()
 })
 
 test('an operation without a storable result says what to do', async () => {
