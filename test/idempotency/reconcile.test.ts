@@ -165,3 +165,14 @@ test.each(Object.entries(CUT_OFF))('a charge that reconcile has noted stays held
   expect(await world.run(withIdempotency(options, handler))).toBe('found')
   expect(reconcile).toHaveBeenCalledTimes(2)
 })
+
+test.each([401, 429])('I11 a response of %i does not lift the hold of an earlier attempt', async (status) => {
+  const { options, later } = setUp(undefined)
+  const reconcile = vi.fn(() => 'retry' as const)
+  const statuses = [500, status, 201]
+  const app = () => new Response('', { status: statuses.shift() ?? 0 })
+  const handler = fetchIdempotency(app, { ...options, onCrash: { reconcile } })
+  const post = () => handler(new Request('https://shop.example/pay', { method: 'POST', headers: { 'idempotency-key': 'k' } }))
+  expect([await later(post), await later(post), await later(post)]).toMatchObject([{ status: 500 }, { status }, { status: 201 }])
+  expect(reconcile).toHaveBeenCalledTimes(2)
+})

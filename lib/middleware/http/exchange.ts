@@ -167,7 +167,7 @@ const withWriting = (handle: Operation, writing: Writing): Operation =>
 
 type Writing = Pick<Operation, 'transact' | 'complete'>
 
-/** Whoever is turned away at the door must not be able to block a key. */
+/** Whoever is turned away at the door must not be able to block a key, nor to free one that was held. */
 const NOT_LET_IN: ReadonlySet<number> = new Set([401, 403, 407, 429])
 
 const DECLINED = 402
@@ -196,7 +196,8 @@ async function judged<A>(
     if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
-    if (!stores(status)) return { kept: answer, policy: NOT_LET_IN.has(status) ? 'retry' : plan.onFailure }
+    const isFree = NOT_LET_IN.has(status) && !attempt.claim.started.crashed
+    if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
     if (plan.hold && comesOfStep(status, attempt)) return { kept: answer, policy: 'hold' }
     const keeping = await answers.keep(answer)
     return keeping === 'streams' ? { kept: answer, policy: 'unstorable', isStream: true } : { ...keeping, policy: 'store' }
