@@ -1,4 +1,4 @@
-import { AttributeType, Billing, type ITableV2, type TablePropsV2, TableV2 } from 'aws-cdk-lib/aws-dynamodb'
+import { AttributeType, Billing, type CfnGlobalTable, type ITableV2, type TablePropsV2, TableV2 } from 'aws-cdk-lib/aws-dynamodb'
 import type { IKey } from 'aws-cdk-lib/aws-kms'
 import { RemovalPolicy, Stack, Token } from 'aws-cdk-lib/core'
 import type { Construct } from 'constructs'
@@ -50,6 +50,7 @@ export class AlonceTable extends AlonceTableAccess {
     this.encryptionKey = props.encryptionKey
     // CDK's classes do not fit CDK's interfaces under `exactOptionalPropertyTypes`, so users get the interface.
     this.table = tableWithKey(this, tableOptions(props), props.encryptionKey) as ITableV2
+    if (props.tableName === undefined) refuseGeneratedName(this.table)
   }
 
   /** A table that exists already, in this stack's account and region. */
@@ -81,6 +82,19 @@ class ImportedTable extends AlonceTableAccess {
     this.table = TableV2.fromTableAttributes(this, 'Table', { tableArn, ...(encryptionKey && { encryptionKey }) })
     this.encryptionKey = encryptionKey
   }
+}
+
+/** CDK names a table as soon as a stack of another environment refers to it, and takes the name away with the last reference. */
+function refuseGeneratedName({ node, stack }: ITableV2): void {
+  const { tableName } = node.defaultChild as CfnGlobalTable
+  const validate = (): string[] => {
+    const name: string | undefined = stack.resolve(tableName)
+    if (name === undefined) return []
+    return [
+      `A stack of another account or region, or without "env", uses this table, so CDK would name it. A change of name replaces a table with an empty one. If the table is new, or is deployed under this very name, give it tableName: '${name}'. Otherwise give it none, and call fromTableArn in the other stack, with the deployed ARN as a text.`,
+    ]
+  }
+  node.addValidation({ validate })
 }
 
 const arnOf = (scope: Construct, tableName: string): string =>

@@ -4,7 +4,7 @@ import { SnsAction } from 'aws-cdk-lib/aws-cloudwatch-actions'
 import { Role, ServicePrincipal } from 'aws-cdk-lib/aws-iam'
 import { Alias, Key } from 'aws-cdk-lib/aws-kms'
 import { Topic } from 'aws-cdk-lib/aws-sns'
-import { Aws, RemovalPolicy, Stack } from 'aws-cdk-lib/core'
+import { Aws, RemovalPolicy, Stack, type StackProps } from 'aws-cdk-lib/core'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceDashboard, AlonceEvents, AlonceTable, type AlonceTableProps } from '../../infra/constructs/index.ts'
 import { actionsOf, policiesOf, resolve } from './cloud.ts'
@@ -294,4 +294,25 @@ test('alarms on a table in another region are refused: they could never fire', (
     AlonceTable.fromTableArn(stack, region, `arn:aws:dynamodb:${region}:123456789012:table/alonce`)
   expect(() => tableIn('eu-central-1').alarms()).not.toThrow()
   expect(() => tableIn('us-east-1').alarms()).toThrow(/region/)
+})
+
+describe('a grant in another stack never has the table replaced', () => {
+  const HOME = { account: '111122223333', region: REGION }
+  function tableAfterGrant(other: StackProps, props?: AlonceTableProps) {
+    const { stack, template } = stackIn(REGION)
+    new AlonceTable(stack, 'Alonce', props).grantInspect(roleIn(new Stack(stack.node.root, 'Other', other)))
+    return only(template(), 'AWS::DynamoDB::GlobalTable')
+  }
+
+  test.each([{ env: { ...HOME, region: 'us-east-1' } }, { env: { ...HOME, account: '444455556666' } }, {}])(
+    'with %j the table needs a name: CDK would add one',
+    (other) => {
+      expect(() => tableAfterGrant(other)).toThrow(/replaces .* tableName: 'stack\w+'.* fromTableArn/)
+      expect(tableAfterGrant(other, { tableName: 'payments' })).toHaveProperty('Properties.TableName', 'payments')
+    },
+  )
+
+  test('in the same account and region it needs none', () => {
+    expect(tableAfterGrant({ env: HOME })).not.toHaveProperty('Properties.TableName')
+  })
 })
