@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { AlonceError } from '../errors.ts'
+import type { GroupRecord } from '../raft/group/record.ts'
 import { failureError } from '../stores/raft/refusals.ts'
 import type { Member } from './service.ts'
 
@@ -15,6 +16,8 @@ export interface BackupHead {
   /** Of the rules that have written the records. */
   readonly version: number
   readonly records: number
+  /** Only from `recover`, whose folder forgets the members. */
+  readonly group?: GroupRecord
 }
 
 /** Everything that was acknowledged before the first bytes are asked for. Writes go on meanwhile. */

@@ -9,12 +9,12 @@ import { lockFolder } from '../raft/log/folder.ts'
 import { isBatch } from '../raft/node/applier.ts'
 import { readParts } from '../raft/node/open.ts'
 import { endpointAt } from '../stores/raft/endpoint.ts'
-import { backupBytes } from './backup.ts'
+import { backupBytes, checkBackup } from './backup.ts'
 import { readCertificate } from './certificates.ts'
 import { OFFLINE } from './member.ts'
 import { folderError, maybeAlive } from './mistakes.ts'
 import type { ServerSettings } from './options.ts'
-import { identityOn, isGuarded, survey } from './peers/survey.ts'
+import { identityOn, isGuarded, refuseSuccessor, survey } from './peers/survey.ts'
 import { Transport } from './peers/transport.ts'
 import { type Restored, restoreBackup } from './restore.ts'
 import { RecordMachine } from './state/machine.ts'
@@ -27,25 +27,33 @@ import { RecordMachine } from './state/machine.ts'
  */
 export async function recoverFolder(settings: ServerSettings): Promise<Restored> {
   const path = join(settings.data, 'recovery.backup')
-  await unseat(settings, path).catch((error) => {
+  const wasUnseated = await unseat(settings, path).catch((error) => {
     throw folderError(settings.data, error)
   })
+  const old = wasUnseated && (await checkBackup(path)).group
+  if (old) await refuseRunning(old, settings, REJOIN)
   const restored = await restoreBackup(path, { ...settings, name: undefined })
   await rm(path)
   return restored
 }
 
-async function unseat(settings: ServerSettings, path: string): Promise<void> {
+const RESTART = 'Start this member again, or stop all others for good.'
+const REJOIN =
+  'An earlier run has taken this folder out of it. If a majority is back, move the folder aside, start with an empty "data", and run alonce members replace. Otherwise stop all others for good.'
+
+/** @returns whether an earlier run has done that */
+async function unseat(settings: ServerSettings, path: string): Promise<boolean> {
   await access(settings.data)
   const disk = await nodeDisk(settings.data)
   const lock = await lockFolder(settings.data)
   try {
     const identity = await identityOn(disk)
-    if (identity?.isRestored && !identity.seat) return
+    if (identity?.isRestored && !identity.seat) return true
     if (!identity?.seat) throw nothingIn(settings.data)
     await writeFile(path, await lastState(disk, identity.seat, settings), { mode: 0o600, flush: true })
     await disk.syncDirectory()
     await writeIdentity(disk, { name: identity.name, diskId: randomId(OFFLINE.random), isRestored: true })
+    return false
   } finally {
     await lock.release()
   }
@@ -65,18 +73,19 @@ async function lastState(disk: Disk, seat: Seat, settings: ServerSettings): Prom
     await log.close()
   }
   const { clusterId } = state.group
-  await refuseRunning(state.group, settings)
+  await refuseRunning(state.group, settings, RESTART)
   const head = { clusterId, index: log.lastIndex, timeMs: state.timeMs, version: state.version, records: machine.size }
-  return backupBytes(head, machine.snapshot())
+  return backupBytes({ ...head, group: state.group }, machine.snapshot())
 }
 
 /** Two clusters would grant the same locks. A member that does not let us in is not dead: the secret may be missing in this shell. */
-async function refuseRunning(old: GroupRecord, settings: ServerSettings): Promise<void> {
+async function refuseRunning(old: GroupRecord, settings: ServerSettings, remedy: string): Promise<void> {
   const access = { secret: settings.secret, tls: settings.tls && (await readCertificate(settings.tls)).pem }
   const running = await survey(new Transport(settings, (address) => endpointAt(address, access)), old)
+  for (const other of running) refuseSuccessor(other.address, other, old.clusterId)
   const alive = running.find(({ group }) => group?.clusterId === old.clusterId)
   if (alive) {
-    const message = `Member ${alive.name} of this cluster is running at ${alive.address}. Nothing was changed. Start this member again, or stop all others for good.`
+    const message = `Member ${alive.name} of this cluster is running at ${alive.address}. Nothing was changed. ${remedy}`
     throw new AlonceError('STORE_UNAVAILABLE', message)
   }
   for (const { address } of old.members)

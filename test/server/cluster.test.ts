@@ -179,6 +179,7 @@ describe('each mistake has its sentence', () => {
     await (await member(a)).running.prints(/grants nothing for \d+ s/)
     expect(await pay(store, 'second')).toBe('first')
     expect(await statusOf(a)).toMatchObject({ isRestored: true })
+    expect((await alonce(['recover', '--data', b.data, '--accept-loss'])).err).toContain('was restored from this one')
   })
 
   test('a pause: another leads meanwhile', async () => {

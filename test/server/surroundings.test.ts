@@ -78,3 +78,25 @@ test('R1 a majority that was taken for lost comes back after a recovery, and sto
     expect(await running.ended()).toMatchObject({ status: 2, err: expect.stringContaining('Both would grant the same locks') })
   expect(await (await member(b)).running.ended()).toMatchObject({ status: 2 })
 })
+
+/** When `recover` has given up the folder's seat, and begins to read its backup. */
+const DIES_UNSEATED = preloading(`
+  import { promises } from 'node:fs'
+  import { syncBuiltinESMExports } from 'node:module'
+  const { open } = promises
+  promises.open = (path, ...more) => (String(path).endsWith('recovery.backup') ? process.exit(9) : open(path, ...more))
+  syncBuiltinESMExports()`)
+
+test('R1 a recovery that was interrupted does not go on beside members that have come back', async () => {
+  const { members, store } = await three()
+  const [a, b] = await leaderFirst(members)
+  await pay(store, 'first')
+  await Promise.all(members.map(({ running }) => killed(running)))
+  const recover = ['recover', '--data', a.data, '--accept-loss']
+  expect(await alonce(recover, DIES_UNSEATED)).toMatchObject({ status: 9 })
+  const { running } = await member(b)
+  await running.prints(/serves on/)
+  expect((await alonce(recover)).err).toMatch(/of this cluster is running .* members replace/)
+  await killed(running)
+  expect(await alonce(recover)).toMatchObject({ status: 0 })
+})

@@ -85,6 +85,6 @@ export async function refuseSuperseded(transport: Transport, { clusterId, member
   )
 }
 
-function refuseSuccessor(address: string, hello: Hello | undefined, clusterId: string): void {
+export function refuseSuccessor(address: string, hello: Hello | undefined, clusterId: string): void {
   if (hello?.group?.restoredFrom === clusterId) throw new WrongFolderError(superseded(address))
 }
