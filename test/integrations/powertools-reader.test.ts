@@ -9,6 +9,7 @@ import {
   PutItemCommand,
 } from '@aws-sdk/client-dynamodb'
 import { type AlonceError, makeIdempotent } from 'alonce'
+import { idempotentBatch } from 'alonce/batch'
 import { jmespath } from 'alonce/jmespath'
 import { memoryStore } from 'alonce/memory'
 import { type PowertoolsReaderOptions, powertoolsReader } from 'alonce/powertools-reader'
@@ -94,6 +95,23 @@ describe.skipIf(dynamodbMissing !== undefined)(
     beforeEach(() => {
       vi.stubEnv('AWS_LAMBDA_FUNCTION_NAME', FUNCTION)
       return () => vi.unstubAllEnvs()
+    })
+
+    test('a batch books what the old function has only charged, if the charge alone has the predecessor', async () => {
+      const payment = fresh()
+      await old(() => 'charged')(payment)
+      const { handler: charge, runs } = renewed()
+      const booked: unknown[] = []
+      const options = { store: memoryStore(), operation: 'order', key: () => payment.id }
+      const batch = idempotentBatch(async () => booked.push(await charge(payment)), options)
+      const record = {
+        messageId: 'm',
+        body: '',
+        attributes: { ApproximateReceiveCount: '2' },
+        eventSourceARN: 'arn:aws:sqs:r:1:q',
+      }
+      await batch({ Records: [record] }, { getRemainingTimeInMillis: () => 60_000 })
+      expect({ runs, booked }).toEqual({ runs: [], booked: ['charged'] })
     })
 
     test.each([
