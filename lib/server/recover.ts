@@ -1,6 +1,6 @@
 import { access, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { AlonceError } from '../errors.ts'
+import { AlonceError, isAlonceError } from '../errors.ts'
 import { after, isConfChange } from '../raft/core/entry.ts'
 import { type Seat, writeIdentity } from '../raft/group/identity-file.ts'
 import { type GroupRecord, randomId } from '../raft/group/record.ts'
@@ -27,11 +27,9 @@ import { RecordMachine } from './state/machine.ts'
  */
 export async function recoverFolder(settings: ServerSettings): Promise<Restored> {
   const path = join(settings.data, 'recovery.backup')
-  const wasUnseated = await unseat(settings, path).catch((error) => {
+  await unseat(settings, path).catch((error) => {
     throw folderError(settings.data, error)
   })
-  const old = wasUnseated && (await checkBackup(path)).group
-  if (old) await refuseRunning(old, settings, REJOIN)
   const restored = await restoreBackup(path, { ...settings, name: undefined })
   await rm(path)
   return restored
@@ -39,21 +37,21 @@ export async function recoverFolder(settings: ServerSettings): Promise<Restored>
 
 const RESTART = 'Start this member again, or stop all others for good.'
 const REJOIN =
-  'An earlier run has taken this folder out of it. If a majority is back, move the folder aside, start with an empty "data", and run alonce members replace. Otherwise stop all others for good.'
+  'An earlier run has taken this folder out of it. If a majority is back, move the folder aside, start with an empty "data" and with --members, and run alonce members replace. Otherwise stop all others for good.'
 
-/** @returns whether an earlier run has done that */
-async function unseat(settings: ServerSettings, path: string): Promise<boolean> {
+async function unseat(settings: ServerSettings, path: string): Promise<void> {
   await access(settings.data)
   const disk = await nodeDisk(settings.data)
   const lock = await lockFolder(settings.data)
   try {
     const identity = await identityOn(disk)
-    if (identity?.isRestored && !identity.seat) return true
+    if (identity?.isRestored && !identity.seat) return await refuseReturned(path, settings)
     if (!identity?.seat) throw nothingIn(settings.data)
-    await writeFile(path, await lastState(disk, identity.seat, settings), { mode: 0o600, flush: true })
+    const backup = await lastState(disk, identity.seat, settings)
+    if (identity.isRestored) await refuseReturned(path, settings)
+    await writeFile(path, backup, { mode: 0o600, flush: true })
     await disk.syncDirectory()
     await writeIdentity(disk, { name: identity.name, diskId: randomId(OFFLINE.random), isRestored: true })
-    return false
   } finally {
     await lock.release()
   }
@@ -76,6 +74,14 @@ async function lastState(disk: Disk, seat: Seat, settings: ServerSettings): Prom
   await refuseRunning(state.group, settings, RESTART)
   const head = { clusterId, index: log.lastIndex, timeMs: state.timeMs, version: state.version, records: machine.size }
   return backupBytes({ ...head, group: state.group }, machine.snapshot())
+}
+
+/** After an interruption, only its backup may know the old members. Without a whole one, no seat was given up. */
+async function refuseReturned(path: string, settings: ServerSettings): Promise<void> {
+  const head = await checkBackup(path).catch((error) => {
+    if (error.code !== 'ENOENT' && !isAlonceError(error, 'STORE_SCHEMA')) throw error
+  })
+  if (head?.group) await refuseRunning(head.group, settings, REJOIN)
 }
 
 /** Two clusters would grant the same locks. A member that does not let us in is not dead: the secret may be missing in this shell. */

@@ -79,21 +79,22 @@ test('R1 a majority that was taken for lost comes back after a recovery, and sto
   expect(await (await member(b)).running.ended()).toMatchObject({ status: 2 })
 })
 
-/** When `recover` has given up the folder's seat, and begins to read its backup. */
-const DIES_UNSEATED = preloading(`
-  import { promises } from 'node:fs'
+/** `recover` opens its backup when it has given up the folder's seat, and removes it last. */
+const dyingAt = (call: string) =>
+  preloading(`
+  import { existsSync, promises } from 'node:fs'
   import { syncBuiltinESMExports } from 'node:module'
-  const { open } = promises
-  promises.open = (path, ...more) => (String(path).endsWith('recovery.backup') ? process.exit(9) : open(path, ...more))
+  const real = promises.${call}
+  promises.${call} = (path, ...more) => (/recovery.backup$/.test(path) && existsSync(path) ? process.exit(9) : real(path, ...more))
   syncBuiltinESMExports()`)
 
-test('R1 a recovery that was interrupted does not go on beside members that have come back', async () => {
+test.each(['open', 'rm'])('R1 a recovery that died at %s does not go on beside members that have come back', async (call) => {
   const { members, store } = await three()
   const [a, b] = await leaderFirst(members)
   await pay(store, 'first')
   await Promise.all(members.map(({ running }) => killed(running)))
   const recover = ['recover', '--data', a.data, '--accept-loss']
-  expect(await alonce(recover, DIES_UNSEATED)).toMatchObject({ status: 9 })
+  expect(await alonce(recover, dyingAt(call))).toMatchObject({ status: 9 })
   const { running } = await member(b)
   await running.prints(/serves on/)
   expect((await alonce(recover)).err).toMatch(/of this cluster is running .* members replace/)
