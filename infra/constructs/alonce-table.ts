@@ -87,15 +87,13 @@ class ImportedTable extends AlonceTableAccess {
 /** CDK names a table as soon as a stack of another environment refers to it, and takes the name away with the last reference. */
 function refuseGeneratedName({ node, stack }: ITableV2): void {
   const { tableName } = node.defaultChild as CfnGlobalTable
-  const validate = (): string[] => {
-    const name: string | undefined = stack.resolve(tableName)
-    if (name === undefined) return []
-    return [
-      `A stack of another account or region, or without "env", uses this table, so CDK would name it. A change of name replaces a table with an empty one. If the table is new, or is deployed under this very name, give it tableName: '${name}'. Otherwise give it none, and call fromTableArn in the other stack, with the deployed ARN as a text.`,
-    ]
-  }
-  node.addValidation({ validate })
+  const isGenerated = (): boolean => Token.isUnresolved(tableName) && stack.resolve(tableName) !== undefined
+  node.addValidation({ validate: () => (isGenerated() ? [GENERATED_NAME] : []) })
 }
+
+/** It offers no name: in code that stages share, that would replace the tables of the others. */
+const GENERATED_NAME =
+  'A stack of another account or region, or without "env", uses this table, so CDK would name it, and a change of name replaces a table with an empty one. Give a new table a "tableName". If the deployed template has a TableName, give that one, in each stage its own. If it has none, give none: import the table in the other stack, by fromTableAttributes with the deployed ARNs. Then see that cdk diff replaces no table in any stage.'
 
 const arnOf = (scope: Construct, tableName: string): string =>
   Stack.of(scope).formatArn({ service: 'dynamodb', resource: 'table', resourceName: tableName })

@@ -1,10 +1,11 @@
 import { Template as Assertions, Match } from 'aws-cdk-lib/assertions'
 import type { IMetric } from 'aws-cdk-lib/aws-cloudwatch'
 import { SnsAction } from 'aws-cdk-lib/aws-cloudwatch-actions'
+import { TableV2 } from 'aws-cdk-lib/aws-dynamodb'
 import { Role, ServicePrincipal } from 'aws-cdk-lib/aws-iam'
 import { Alias, Key } from 'aws-cdk-lib/aws-kms'
 import { Topic } from 'aws-cdk-lib/aws-sns'
-import { Aws, RemovalPolicy, Stack, type StackProps } from 'aws-cdk-lib/core'
+import { Aws, PropertyInjectors, RemovalPolicy, Stack, type StackProps } from 'aws-cdk-lib/core'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceDashboard, AlonceEvents, AlonceTable, type AlonceTableProps } from '../../infra/constructs/index.ts'
 import { actionsOf, policiesOf, resolve } from './cloud.ts'
@@ -307,10 +308,18 @@ describe('a grant in another stack never has the table replaced', () => {
   test.each([{ env: { ...HOME, region: 'us-east-1' } }, { env: { ...HOME, account: '444455556666' } }, {}])(
     'with %j the table needs a name: CDK would add one',
     (other) => {
-      expect(() => tableAfterGrant(other)).toThrow(/replaces .* tableName: 'stack\w+'.* fromTableArn/)
+      expect(() => tableAfterGrant(other)).toThrow(/replaces a table .* cdk diff/)
       expect(tableAfterGrant(other, { tableName: 'payments' })).toHaveProperty('Properties.TableName', 'payments')
     },
   )
+
+  test('a name from a property injector is not CDK’s', () => {
+    const { stack, template } = stackIn()
+    const inject = (props: object) => ({ ...props, tableName: 'injected' })
+    PropertyInjectors.of(stack).add({ constructUniqueId: TableV2.PROPERTY_INJECTION_ID, inject })
+    new AlonceTable(stack, 'Alonce')
+    expect(only(template(), 'AWS::DynamoDB::GlobalTable')).toHaveProperty('Properties.TableName', 'injected')
+  })
 
   test('in the same account and region it needs none', () => {
     expect(tableAfterGrant({ env: HOME })).not.toHaveProperty('Properties.TableName')

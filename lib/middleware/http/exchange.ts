@@ -167,7 +167,7 @@ const withWriting = (handle: Operation, writing: Writing): Operation =>
 
 type Writing = Pick<Operation, 'transact' | 'complete'>
 
-/** Whoever is turned away at the door must not be able to block a key, nor to free one that was held. */
+/** Whoever is turned away at the door must not be able to block a free key, nor to free a held one. */
 const NOT_LET_IN: ReadonlySet<number> = new Set([401, 403, 407, 429])
 
 const DECLINED = 402
