@@ -12,7 +12,7 @@ import type { Claim, Details } from './claim.ts'
 import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
-import type { ErrorPolicy } from './options.ts'
+import { type ErrorPolicy, MAX_RETAIN_MS } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import {
   awaitSteps,
@@ -260,7 +260,7 @@ export class Attempt {
     if (await this.#wasReplaced(outcome)) throw replaced({ key: this.claim.call.key, cause: error })
   }
 
-  /** For a function that was never called. Gives the record back, but not one that was held: it would be purged. Never throws. */
+  /** For a function that was never called. Gives the record back, but not one that was held: `reconcile` spoke of a retry now. Never throws. */
   async giveBack(): Promise<void> {
     if (this.#ended) return
     if (this.claim.call.plan.reconcile && this.claim.started.crashed) this.isInDoubt = true
@@ -342,7 +342,9 @@ export class Attempt {
     try {
       const { startedAt } = timing
       const options = { sentAt: startedAt, timeoutMs: limit.requestMs(startedAt), ...timing.options }
-      const command = { type: 'once.abandon', key, owner, retainMs: plan.retainMs, pending, error } as const
+      // A held record had no end. Whenever the next attempt comes, it needs the steps.
+      const retainMs = plan.hold && this.checkpoints.size > 0 ? MAX_RETAIN_MS : plan.retainMs
+      const command = { type: 'once.abandon', key, owner, retainMs, pending, error } as const
       const { outcome } = await lease.fromOrigin(() => plan.store.execute(command, options))
       if (outcome === 'lost') lease.lose('lost')
       else this.#report('abandoned', timing, { code, reason: outcome === 'abandoned' ? undefined : outcome })

@@ -56,6 +56,10 @@ export class Checkpoints {
     this.#stored = new Map(Object.entries(claim.started.checkpoints))
   }
 
+  get size(): number {
+    return this.#stored.size + this.#own.size
+  }
+
   get isAtWork(): boolean {
     return this.#underWay.size > 0
   }
@@ -91,7 +95,7 @@ export class Checkpoints {
     lease.assertHeld() // after a pause, the timer that ends the lease may not have fired yet
     // An outage may pass, but a closed store would keep none of the further steps either.
     if (this.#unsent.size > 0) this.#claim.call.plan.store.admit?.('running')?.()
-    if (this.#stored.size + this.#own.size >= MAX_CHECKPOINTS) throw tooMany()
+    if (this.size >= MAX_CHECKPOINTS) throw tooMany()
     const underLock = innermost('locks')?.steps
     underLock?.admit(owner, outer)
     // It is known before it begins: its first line may take a step.

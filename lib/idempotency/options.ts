@@ -155,7 +155,7 @@ export interface Plan {
 const MAX_OPERATION_CHARS = 128
 export const MAX_LEASE_MS: number = DAY_MS
 const MAX_WAIT_MS = 900_000
-const MAX_RETAIN_MS = 400 * DAY_MS
+export const MAX_RETAIN_MS: number = 400 * DAY_MS
 const POLICIES = ['reject', 'run-unprotected'] as const
 
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */

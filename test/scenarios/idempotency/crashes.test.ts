@@ -1,5 +1,5 @@
-import { withIdempotency } from 'alonce'
-import { describe, expect, test } from 'vitest'
+import { currentOperation, withIdempotency } from 'alonce'
+import { describe, expect, test, vi } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { type Actor, keyOf, outcome, stage } from './stage.ts'
 
@@ -103,7 +103,32 @@ describe.each(backends)('attempts that die or fail, on $name', (backend) => {
       const options = { ...payment(s.actor()), retainMs: 15 * DAY_MS, onCrash, onError: 'retry' as const }
       await s.world.run(outcome(withIdempotency(options, declined)))
       const { purgeAtMs = 0 } = (await s.record('charge', 'p1')) ?? {}
-      expect((purgeAtMs - s.world.now) / DAY_MS).toBeGreaterThanOrEqual(15)
+      expect((purgeAtMs - s.world.now) / DAY_MS).toBeCloseTo(16)
     },
   )
+
+  test.each(['fails', 'is taken back'])('I60 a step that was held outlives retainMs when the next attempt %s', async (how) => {
+    const s = await stage(backend)
+    const { store, ...rest } = payment(s.actor())
+    const options = { store, ...rest, onCrash: 'hold' } as const
+    const key = keyOf('charge', 'p1')
+    const charge = vi.fn(() => 'ch_1')
+    const pay = () => currentOperation().checkpoint('charge', charge)
+    const payAndFail = () => pay().then(declined)
+    await s.world.run(outcome(withIdempotency(options, payAndFail)))
+    await s.world.advance(30 * DAY_MS)
+    const { fence } = (await s.record('charge', 'p1')) ?? expect.unreachable()
+    await s.world.run(store.execute({ type: 'once.unhold', key, owner: 'operator', fence }))
+    await s.world.advance(60_000)
+    const execute = store.execute.bind(store)
+    if (how === 'is taken back')
+      vi.spyOn(store, 'execute').mockImplementationOnce((begin) =>
+        execute(begin).then(() => Promise.reject(new Error('no answer'))),
+      )
+    await s.world.run(outcome(withIdempotency({ ...options, onError: 'retry' }, declined)))
+    const { status, attempt, purgeAtMs = 0 } = (await s.record('charge', 'p1')) ?? {}
+    expect([status, attempt, Math.round((purgeAtMs - s.world.now) / DAY_MS)]).toEqual([undefined, 2, 401])
+    expect(await s.world.run(withIdempotency(options, pay))).toBe('ch_1')
+    expect(charge).toHaveBeenCalledOnce()
+  })
 })
