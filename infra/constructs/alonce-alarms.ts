@@ -55,7 +55,8 @@ export class AlonceAlarms extends Construct {
 
   /** After each of these events, an effect may happen twice. */
   #eventAlarms(events: AlonceEvents): Alarm[] {
-    const { service } = events.source
+    const { service, namespace } = events.source
+    const name = this.node.tryFindChild(`Lost-${service}`) ? `${service}-${namespace}` : service
     const alarms: { readonly [id: string]: readonly [IMetric, string] } = {
       Lost: [events.metricLost(), 'a lease was lost, and another caller may have taken over'],
       CompletionFailed: [events.metricCompletionFailures(), 'a result could not be stored, so the operation may run again'],
@@ -64,7 +65,7 @@ export class AlonceAlarms extends Construct {
     }
     return Object.entries(alarms).map(([id, [metric, problem]]) => {
       const alarmDescription = `${service}: ${problem}. Search the log of ${service} for "alonce".`
-      return this.#alarm(`${id}-${service}`, { metric, threshold: 1, alarmDescription })
+      return this.#alarm(`${id}-${name}`, { metric, threshold: 1, alarmDescription })
     })
   }
 

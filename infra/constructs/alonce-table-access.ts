@@ -9,6 +9,8 @@ import { grantInspect, grantOperate, grantUse, type UseOptions } from './grants.
 
 /** The part of a Lambda function that `protect` changes. */
 export interface Protectable extends IGrantable {
+  /** The same for all `SingletonFunction`s that stand for one function. */
+  readonly permissionsNode?: object
   addEnvironment(name: string, value: string): unknown
 }
 
@@ -21,7 +23,7 @@ export type AlarmOptions = Omit<AlonceAlarmsProps, 'table'>
 
 const VARIABLE = /^[A-Za-z]\w*$/
 /** By their variables. CDK would replace one without a word, and the function would look for its records in an empty table. */
-const tablesOf = new WeakMap<Protectable, Map<string, string>>()
+const tablesOf = new WeakMap<object, Map<string, string>>()
 
 /** A table for Alonce, new or imported, with its grants, metrics and alarms. */
 export abstract class AlonceTableAccess extends Construct {
@@ -45,10 +47,11 @@ export abstract class AlonceTableAccess extends Construct {
    */
   protect(fn: Protectable, { variable = 'ALONCE_TABLE', ...use }: ProtectOptions = {}): Grant {
     if (!VARIABLE.test(variable)) throw configInvalid('variable', 'must be the name of an environment variable.')
-    const tables = tablesOf.get(fn) ?? new Map<string, string>()
+    const identity = fn.permissionsNode ?? fn
+    const tables = tablesOf.get(identity) ?? new Map<string, string>()
     if ((tables.get(variable) ?? this.tableName) !== this.tableName)
       throw configInvalid('variable', `is ${variable}, which names another table for this function. Give this one another.`)
-    tablesOf.set(fn, tables.set(variable, this.tableName))
+    tablesOf.set(identity, tables.set(variable, this.tableName))
     fn.addEnvironment(variable, this.tableName)
     return this.grantUse(fn, use)
   }

@@ -4,8 +4,9 @@ import { SnsAction } from 'aws-cdk-lib/aws-cloudwatch-actions'
 import { TableV2 } from 'aws-cdk-lib/aws-dynamodb'
 import { Role, ServicePrincipal } from 'aws-cdk-lib/aws-iam'
 import { Alias, Key } from 'aws-cdk-lib/aws-kms'
+import { Code, Runtime, SingletonFunction } from 'aws-cdk-lib/aws-lambda'
 import { Topic } from 'aws-cdk-lib/aws-sns'
-import { Aws, PropertyInjectors, RemovalPolicy, Stack, type StackProps } from 'aws-cdk-lib/core'
+import { Aws, PhysicalName, PropertyInjectors, RemovalPolicy, Stack, type StackProps } from 'aws-cdk-lib/core'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceDashboard, AlonceEvents, AlonceTable, type AlonceTableProps } from '../../infra/constructs/index.ts'
 import { actionsOf, policiesOf, resolve } from './cloud.ts'
@@ -95,6 +96,15 @@ describe('AlonceTable', () => {
     table.protect(fn)
     expect(() => other.protect(fn)).toThrow(/"variable" is ALONCE_TABLE/)
     other.protect(fn, { variable: 'LOCKS' })
+  })
+
+  test('singletons of one uuid are one function, and functions of one role are not', () => {
+    const { stack, table } = tableWith()
+    const props = { role: roleIn(stack), runtime: Runtime.NODEJS_22_X, handler: 'index.pay', code: Code.fromInline('//') }
+    const other = new AlonceTable(stack, 'Other')
+    table.protect(new SingletonFunction(stack, 'A', { ...props, uuid: 'one' }))
+    other.protect(new SingletonFunction(stack, 'B', { ...props, uuid: 'two' }))
+    expect(() => other.protect(new SingletonFunction(stack, 'C', { ...props, uuid: 'one' }))).toThrow(/names another table/)
   })
 
   test('the same table may be imported twice for one function', () => {
@@ -289,6 +299,14 @@ describe('metrics', () => {
   })
 })
 
+test('services of one name in two namespaces each have their alarms', () => {
+  const services = ['Shop', 'Bank'].map((namespace) => ({ namespace, service: 'pay' }))
+  const ids = tableWith()
+    .table.alarms({ services })
+    .all.map(({ node }) => node.id)
+  expect(ids.filter((id) => id.startsWith('Lost'))).toEqual(['Lost-pay', 'Lost-pay-Bank'])
+})
+
 test('alarms on a table in another region are refused: they could never fire', () => {
   const stack = new Stack(undefined, 'Here', { env: { account: '123456789012', region: 'eu-central-1' } })
   const tableIn = (region: string) =>
@@ -304,6 +322,11 @@ describe('a grant in another stack never has the table replaced', () => {
     new AlonceTable(stack, 'Alonce', props).grantInspect(roleIn(new Stack(stack.node.root, 'Other', other)))
     return only(template(), 'AWS::DynamoDB::GlobalTable')
   }
+
+  test('unless its name is left to CDK on purpose', () => {
+    const table = tableAfterGrant({ env: { ...HOME, region: 'us-east-1' } }, { tableName: PhysicalName.GENERATE_IF_NEEDED })
+    expect(table.Properties).toHaveProperty('TableName', expect.any(String))
+  })
 
   test.each([{ env: { ...HOME, region: 'us-east-1' } }, { env: { ...HOME, account: '444455556666' } }, {}])(
     'with %j the table needs a name: CDK would add one',
