@@ -145,6 +145,8 @@ export class FileRows implements Rows {
       }
     } catch (error) {
       if (isBusy(error)) this.#vainWaits = !waits && this.#haveOthersWritten() ? 0 : this.#vainWaits + 1
+      // SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full.
+      if (NO_ROOM.includes(codeOf(error))) readable(() => this.#database.exec('PRAGMA wal_checkpoint(PASSIVE)'))
       throw failure(error, isCommitting)
     } finally {
       if (!waits) readable(() => this.#database.exec(`PRAGMA busy_timeout = ${BUSY_MS}`))
@@ -201,6 +203,9 @@ function failure(cause: unknown, maybeApplied: boolean): AlonceError {
 
 const SQLITE_BUSY = 5
 const SQLITE_IOERR = 10
+const SQLITE_FULL = 13
+/** The first is that of a quota, or of a limit on a file's size. */
+const NO_ROOM = [SQLITE_IOERR, SQLITE_FULL]
 const codeOf = (cause: unknown): number => ((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff
 const isBusy = (cause: unknown): boolean => codeOf(cause) === SQLITE_BUSY
 

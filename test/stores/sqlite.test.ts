@@ -323,3 +323,31 @@ test('it asks for the flush that reaches the medium: on macOS, fsync leaves the 
   await new FileRows(database).load('k')
   expect(database.prepare('PRAGMA fullfsync').get()).toEqual({ fullfsync: 1 })
 })
+
+// Needs prlimit(1).
+test.runIf(process.platform === 'linux')(
+  'V1 a log that has filled its room beside a reader takes results again when that has gone',
+  () => {
+    const program = `
+    import { DatabaseSync } from 'node:sqlite'
+    import { withIdempotency, withLock } from 'alonce'
+    import { sqliteStore } from 'alonce/sqlite'
+    const path = process.argv[1]
+    const options = { store: sqliteStore({ path }), key: 'k', onEvent() {} }
+    const pay = (charge) => withIdempotency({ ...options, operation: 'pay' }, charge)
+    await pay(async () => {
+      const reader = new DatabaseSync(path)
+      reader.exec('BEGIN; SELECT * FROM alonce')
+      let refusal
+      for (let key = 0; key < 100 && !refusal; key++) refusal = await withLock({ ...options, key }, () => {}).catch((error) => error)
+      reader.close()
+      return refusal.code
+    })
+    console.log(await pay(() => 'again'))
+    process.exit()`
+    const node = [process.execPath, '--conditions=@alonce/source', '--input-type=module', '-e', program, join(folder, 'full.db')]
+    expect(spawnSync('prlimit', ['--fsize=200000', ...node], { encoding: 'utf8' })).toMatchObject({
+      stdout: 'STORE_UNAVAILABLE\n',
+    })
+  },
+)
