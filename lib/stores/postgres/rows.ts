@@ -243,6 +243,8 @@ class PostgresTransaction implements RowsWithin {
     const [ending] = await this.#askOutside(this.#sql.ending, [this.#writer, this.#id])
     const { writer, whole } = ending ?? {}
     const { now } = seen(ending)
+    // An error aborts the savepoint at once, and the whole only at its ROLLBACK.
+    if (writer === 'aborted' && whole === 'in progress') return { state: 'open', now }
     if (writer === 'aborted') return { state: whole === 'aborted' ? 'aborted' : 'unrecorded', now }
     return { state: writer === 'in progress' ? 'open' : 'ended', now }
   }

@@ -6,6 +6,7 @@ import { postgresStore, postgresTable } from 'alonce/postgres'
 import pg from 'pg'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
+import type { RecordKey } from '../../../lib/records/record.ts'
 import { statements } from '../../../lib/stores/postgres/sql.ts'
 import { serverMissing, serverUrl } from '../../support/servers.ts'
 
@@ -97,6 +98,18 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
       return 'failed'
     })
     expect(await call).toBe('failed')
+  })
+
+  test('I34 a transaction around the call has failed in a savepoint, and is not rolled back yet: no receipt is stored', async () => {
+    const { within, options } = await setUp()
+    await within.query('SAVEPOINT earlier')
+    const key = await withIdempotency({ ...options, key: 'p1' }, async (operation) => {
+      await operation.complete('never paid', { within })
+      await expect(within.query('SELECT 1 / 0')).rejects.toThrow('division')
+      return operation.key as RecordKey
+    })
+    await within.query('ROLLBACK')
+    expect(await options.store.read(key)).toMatchObject({ status: 'in-progress' })
   })
 
   test('I34 a nested transaction is rolled back, payment and all: no receipt is stored', async () => {
