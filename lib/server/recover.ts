@@ -49,7 +49,10 @@ async function unseat(settings: ServerSettings, path: string): Promise<void> {
     if (!identity?.seat) throw nothingIn(settings.data)
     const backup = await lastState(disk, identity.seat, settings)
     if (identity.isRestored) await refuseReturned(path, settings)
-    await writeFile(path, backup, { mode: 0o600, flush: true })
+    await writeFile(path, backup, { mode: 0o600, flush: true }).catch(async (error) => {
+      await rm(path, { force: true })
+      throw error
+    })
     await disk.syncDirectory()
     await writeIdentity(disk, { name: identity.name, diskId: randomId(OFFLINE.random), isRestored: true })
   } finally {

@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { leaderFirst, member, pay, statusOf, three } from './cluster.ts'
@@ -77,6 +77,18 @@ test('R1 a majority that was taken for lost comes back after a recovery, and sto
   for (const { running } of [b, c])
     expect(await running.ended()).toMatchObject({ status: 2, err: expect.stringContaining('Both would grant the same locks') })
   expect(await (await member(b)).running.ended()).toMatchObject({ status: 2 })
+})
+
+// Needs /dev/full.
+test.runIf(process.platform === 'linux')('a recovery without room leaves no part of its backup to fill the disk', async () => {
+  const { members, store } = await three()
+  const [a] = await leaderFirst(members)
+  await pay(store, 'first')
+  await Promise.all(members.map(({ running }) => killed(running)))
+  symlinkSync('/dev/full', join(a.data, 'recovery.backup'))
+  const recover = () => alonce(['recover', '--data', a.data, '--accept-loss'])
+  expect((await recover()).err).toMatch(/No room/)
+  expect(await recover()).toMatchObject({ status: 0 })
 })
 
 /** `recover` opens its backup when it has given up the folder's seat, and removes it last. */
