@@ -29,6 +29,24 @@ const failing = (s: Stage, actor: Actor, use: (operation: Operation) => Promise<
   )
 
 describe.each(backends)('recovery points on $name', (backend) => {
+  test('a race of steps keeps its winner only within a step of its own', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const winners: string[] = []
+    const choose = async ({ checkpoint }: Operation) => {
+      const race = async (name: string) => {
+        const slow = work()
+        const winner = await Promise.any([checkpoint(`${name} A`, slow.run), checkpoint(`${name} B`, () => 'B')])
+        slow.finish('A')
+        return winner
+      }
+      winners.push(`${await race('bare')} ${await checkpoint('choice', () => race('within'))}`)
+    }
+    await failing(s, a, choose)
+    await failing(s, a, choose)
+    expect(winners).toEqual(['B B', 'A B'])
+  })
+
   test('a step changes nothing of which operation is current, within it or after it', async () => {
     const s = await stage(backend)
     const [a, { promise: taken, resolve }] = [s.actor(), Promise.withResolvers<void>()]
