@@ -168,7 +168,7 @@ test('I40 such an error at the beginning leaves no hold on what has never run', 
 test.each([0, 35_000])('I26 a step that does not fit into its row does not run again, after an outage of %i ms', async (ms) => {
   const world = new World()
   const rows = new MemoryRows(() => world.now)
-  const maxBodyBytes = 2 * invoice.length + 3000
+  const maxBodyBytes = 2 * invoice.length + 20_000
   let untilMs = 0
   const swap: Rows['swap'] = (key, version, next) =>
     next.body.length > maxBodyBytes || world.now < untilMs
@@ -194,6 +194,29 @@ test.each([0, 35_000])('I26 a step that does not fit into its row does not run a
   await world.advance(120_000)
   expect(await world.run(ship())).toEqual(['RECORD_UNREADABLE', 'label', 'label'])
   expect(buy).toHaveBeenCalledTimes(3)
+})
+
+test('I26 the largest step that fits leaves room for the note of another, and for the next attempt', async () => {
+  const world = new World()
+  const [rows, maxBodyBytes] = [new MemoryRows(() => world.now), 100_000]
+  const swap = vi.spyOn(rows, 'swap')
+  const store = rowStore(Object.assign(rows, { maxBodyBytes }), { runtime: world.client() })
+  let fits = 0
+  for (let more = 2 ** 16; more >= 1; more /= 2) {
+    const charge = vi.fn(() => 'charged')
+    const ship = () =>
+      withIdempotency({ ...options(store), key: more }, async ({ checkpoint, attempt }) => {
+        const text = await checkpoint('invoice', () => 'x'.repeat(fits + more)).catch(() => '')
+        await checkpoint('charge', charge).catch(() => undefined)
+        return attempt === 1 ? Promise.reject(new Error('The mail was not sent')) : text.length
+      })
+    await expect(world.run(ship())).rejects.toThrow('mail')
+    await world.advance(120_000)
+    fits = (await world.run(ship())) || fits
+    expect(charge).toHaveBeenCalledOnce()
+  }
+  expect(fits).toBeGreaterThan(83_000)
+  expect(Math.max(...swap.mock.calls.map(([, , { body }]) => body.length))).toBeLessThanOrEqual(maxBodyBytes)
 })
 
 test('I26 a final error is cut to fit its row', async () => {

@@ -37,6 +37,9 @@ const MAX_CLOCK_AGE_MS = 60_000
 const MAX_RESULT_BYTES = 6 * 1024 * 1024
 /** What a record may have beside its result: checkpoints, a queue. */
 const MAX_HEAD_BYTES = 64 * 1024
+/** Steps leave so much for what later attempts add to the record, and as much for the notes of steps that do not fit. */
+const RESERVE_BYTES = 8192
+const NOTE_CHARS = 2
 /** One begin or acquire in so many deletes twice as many old rows. Not a later write: after the last, Lambda freezes the process. */
 const PURGE_EVERY = 50
 const PURGE_REST_MS = 30_000
@@ -193,8 +196,10 @@ class RowStore implements Store {
   #rowOf(record: AlonceRecord, command: Command): Row {
     const row = rowOf(record)
     const { maxBodyBytes = Number.POSITIVE_INFINITY } = this.#connection.rows
-    if (command.type !== 'once.checkpoint' || row.body.length <= maxBodyBytes) return row
-    throw new AlonceError('RESULT_TOO_LARGE', `The checkpoints must fit into ${maxBodyBytes} bytes together. Return references.`)
+    if (command.type !== 'once.checkpoint') return row
+    const most = maxBodyBytes - (command.value.length > NOTE_CHARS ? 2 : 1) * RESERVE_BYTES
+    if (row.body.length <= most) return row
+    throw new AlonceError('RESULT_TOO_LARGE', `The checkpoints must fit into ${most} bytes together. Return references.`)
   }
 
   /** What to begin with: `undefined`: nothing, look first. */
