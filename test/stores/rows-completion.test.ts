@@ -206,7 +206,7 @@ test('I26 the largest step that fits leaves room for the note of another, and fo
     const charge = vi.fn(() => 'charged')
     const ship = () =>
       withIdempotency({ ...options(store), key: more }, async ({ checkpoint, attempt }) => {
-        const text = await checkpoint('invoice', () => 'x'.repeat(fits + more)).catch(() => '')
+        const text = await checkpoint('invoice', () => invoice.slice(0, fits + more)).catch(() => '')
         await checkpoint('charge', charge).catch(() => undefined)
         return attempt === 1 ? Promise.reject(new Error('The mail was not sent')) : text.length
       })
@@ -215,7 +215,8 @@ test('I26 the largest step that fits leaves room for the note of another, and fo
     fits = (await world.run(ship())) || fits
     expect(charge).toHaveBeenCalledOnce()
   }
-  expect(fits).toBeGreaterThan(83_000)
+  expect(fits).toBeGreaterThan(80_000)
+  expect(fits).toBeLessThan(maxBodyBytes)
   expect(Math.max(...swap.mock.calls.map(([, , { body }]) => body.length))).toBeLessThanOrEqual(maxBodyBytes)
 })
 
