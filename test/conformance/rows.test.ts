@@ -107,6 +107,11 @@ test.each<[string, string, Rows]>([
     'version',
     swapping((key, version, next) => rows.swap(key, version, version ? { ...next, version: version + 1 } : next)),
   ],
+  [
+    'a comparison by <=',
+    'a later version',
+    swapping((key, version, next) => rows.swap(key, version && Math.min(version, rows.peek(key)?.version ?? version), next)),
+  ],
   ['a purge that does not look again', 'a purge', purgingByKeys()],
   ['a never that is kept as 0', 'purgeAtMs', neverAsZero()],
   ['a body that is cut', 'largest', cutting],

@@ -44,6 +44,9 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
   'a swap that finds its own row written by another is not applied': async ({ write }) => {
     for (const n of [0, 1]) assert.deepEqual([await write(n), await write(n)], [true, false])
   },
+  'a swap that expects a later version, as after a failover, is not applied': async ({ write }) => {
+    assert.deepEqual([await write(0), await write(2)], [true, false])
+  },
   'of twenty swaps at once, one is applied': async ({ rows, key, write }) => {
     for (let n = 0; n < 5; n++) {
       const bodies = Array.from({ length: 20 }, (_, writer) => `writer ${writer}`)
