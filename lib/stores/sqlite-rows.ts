@@ -31,6 +31,8 @@ interface SqliteStatement {
 const BUSY_MS = 250
 /** After so many in a row the other may stand still. More would keep this process from hearing the other members of a quorum. */
 const MAX_VAIN_WAITS = 12
+/** A checkpoint stops the process, also one that finds no room either. */
+const CHECKPOINT_REST_MS = 1000
 
 // With `synchronous = NORMAL`, or on macOS without `fullfsync`, a power cut could take back the last commits: a lock would be granted twice.
 const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON;
@@ -55,6 +57,7 @@ export class FileRows implements Rows {
   #statements: Statements | undefined
   #isClosed = false
   #isLogRewritten = false
+  #checkpointsFromMs = Number.NEGATIVE_INFINITY
   /** Since the last write. */
   #vainWaits = 0
   #dataVersion: unknown
@@ -113,6 +116,13 @@ export class FileRows implements Rows {
     this.#isLogRewritten = true
   }
 
+  /** SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full. */
+  #makeRoom(): void {
+    if (this.#clock.monotonic() < this.#checkpointsFromMs) return
+    readable(() => this.#database.exec('PRAGMA wal_checkpoint(PASSIVE)'))
+    this.#checkpointsFromMs = this.#clock.monotonic() + CHECKPOINT_REST_MS
+  }
+
   #look(get: SqliteStatement, key: string): Seen {
     const found = get.get(key) as Columns | undefined
     return { row: found && rowOf(found), now: exactly(this.#clock.wall()) }
@@ -145,8 +155,7 @@ export class FileRows implements Rows {
       }
     } catch (error) {
       if (isBusy(error)) this.#vainWaits = !waits && this.#haveOthersWritten() ? 0 : this.#vainWaits + 1
-      // SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full.
-      if (NO_ROOM.includes(codeOf(error))) readable(() => this.#database.exec('PRAGMA wal_checkpoint(PASSIVE)'))
+      if (NO_ROOM.includes(codeOf(error))) this.#makeRoom()
       throw failure(error, isCommitting)
     } finally {
       if (!waits) readable(() => this.#database.exec(`PRAGMA busy_timeout = ${BUSY_MS}`))

@@ -351,3 +351,16 @@ test.runIf(process.platform === 'linux')(
     })
   },
 )
+
+test('a disk that stays full is not given a checkpoint at each write: each would stop the process', async () => {
+  let nowMs = 0
+  const database = new DatabaseSync(join(folder, 'stays-full.db'))
+  const rows = new FileRows(database, { wall: Date.now, monotonic: () => nowMs })
+  await rows.load('k')
+  database.exec('PRAGMA max_page_count = 1')
+  const exec = vi.spyOn(database, 'exec')
+  for (nowMs of [0, 1, 999, 1000])
+    await expect(rows.swap('k', undefined, { ...row(1), body: 'x'.repeat(9000), untilMs: EVER })).rejects.toThrow()
+  expect(exec.mock.calls.filter(([sql]) => sql.includes('PASSIVE'))).toHaveLength(2)
+  rows.close()
+})
