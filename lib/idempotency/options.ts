@@ -155,7 +155,7 @@ export interface Plan {
 const MAX_OPERATION_CHARS = 128
 export const MAX_LEASE_MS: number = DAY_MS
 const MAX_WAIT_MS = 900_000
-export const MAX_RETAIN_MS: number = 400 * DAY_MS
+const MAX_RETAIN_MS = 400 * DAY_MS
 const POLICIES = ['reject', 'run-unprotected'] as const
 
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */
@@ -257,10 +257,11 @@ function ofArguments<A extends readonly unknown[], T>(
   return fn && ((args) => unrejected(computed<A, T>(fn, args as A)))
 }
 
-function retentionOf(given: number | undefined, { capabilities }: Store): number {
+export const longestRetention = (store: Store): number => Math.min(MAX_RETAIN_MS, store.capabilities.maxRetainMs ?? MAX_RETAIN_MS)
+
+function retentionOf(given: number | undefined, store: Store): number {
   const retainMs = rounded('retainMs', given, [1, MAX_RETAIN_MS]) ?? DAY_MS
-  if (retainMs > (capabilities.maxRetainMs ?? retainMs))
-    throw configInvalid('retainMs', 'must be two days shorter than the store’s keepMs.')
+  if (retainMs > longestRetention(store)) throw configInvalid('retainMs', 'must be two days shorter than the store’s keepMs.')
   return retainMs
 }
 

@@ -275,3 +275,28 @@ test('I40 steps beyond what a quorum takes as a result outlast an outage', async
   expect(await world.run(pay())).toBe('charged')
   expect(charge).toHaveBeenCalledOnce()
 })
+
+test('I26 a row that is fuller than steps may make it still takes a note', async () => {
+  const world = new World()
+  const rows = new MemoryRows(() => world.now)
+  const charge = vi.fn(() => 'charged')
+  const failAfter = async (name: string, step: () => string, maxBodyBytes?: number) => {
+    const store = rowStore(Object.assign(rows, { maxBodyBytes }), { runtime: world.client() })
+    const call = withIdempotency(options(store), ({ checkpoint }) => checkpoint(name, step).then(() => expect.unreachable()))
+    await expect(world.run(call)).rejects.toThrow()
+    await world.advance(120_000)
+  }
+  await failAfter('invoice', () => invoice)
+  for (const _call of [1, 2]) await failAfter('charge', charge, invoice.length + 4000)
+  expect(charge).toHaveBeenCalledOnce()
+})
+
+test('I60 held steps are given back for no longer than the rows can keep them', async () => {
+  const world = new World()
+  const rows = Object.assign(new MemoryRows(() => world.now), { maxRetainMs: 30 * 86_400_000 })
+  const swap = vi.spyOn(rows, 'swap')
+  const held = { ...options(rowStore(rows, { runtime: world.client() })), onCrash: 'hold', onError: 'retry' } as const
+  const call = withIdempotency(held, ({ checkpoint }) => checkpoint('charge', () => 1).then(() => expect.unreachable()))
+  await expect(world.run(call)).rejects.toThrow()
+  expect((Number(swap.mock.lastCall?.[2].purgeAtMs) - world.now) / 86_400_000).toBeCloseTo(31)
+})

@@ -37,8 +37,8 @@ const MAX_CLOCK_AGE_MS = 60_000
 const MAX_RESULT_BYTES = 6 * 1024 * 1024
 /** What a record may have beside its result: checkpoints, a queue. */
 const MAX_HEAD_BYTES = 64 * 1024
-/** Steps leave so much for what later attempts add to the record, and as much for the notes of steps that do not fit. */
-const RESERVE_BYTES = 8192
+/** Steps leave so much for what later attempts add to the record, and for the notes of steps that do not fit. */
+const RESERVE_BYTES = 16 * 1024
 const NOTE_CHARS = 2
 /** One begin or acquire in so many deletes twice as many old rows. Not a later write: after the last, Lambda freezes the process. */
 const PURGE_EVERY = 50
@@ -164,7 +164,7 @@ class RowStore implements Store {
         if (record && record !== known.record) {
           // Every other try goes alone: the database may refuse one of the steps.
           joint = failures % 2 === 0 ? this.#steps.join(call, record, moment) : { record, replies: [] }
-          const answer = await call.swap(key, known.record?.version, this.#rowOf(joint.record, command))
+          const answer = await call.swap(key, known.record?.version, this.#rowOf(joint, command))
           if (answer.applied === true) {
             this.#seen.remember(command, joint.record)
             this.#steps.written(joint)
@@ -193,11 +193,12 @@ class RowStore implements Store {
   }
 
   /** @throws AlonceError `RESULT_TOO_LARGE` for a step that does not fit: a note is then stored in its place */
-  #rowOf(record: AlonceRecord, command: Command): Row {
+  #rowOf({ record, replies }: Joint, command: Command): Row {
     const row = rowOf(record)
     const { maxBodyBytes = Number.POSITIVE_INFINITY } = this.#connection.rows
     if (command.type !== 'once.checkpoint') return row
-    const most = maxBodyBytes - (command.value.length > NOTE_CHARS ? 2 : 1) * RESERVE_BYTES
+    const isNote = command.value.length <= NOTE_CHARS && replies.length === 0
+    const most = isNote ? maxBodyBytes : maxBodyBytes - RESERVE_BYTES
     if (row.body.length <= most) return row
     throw new AlonceError('RESULT_TOO_LARGE', `The checkpoints must fit into ${most} bytes together. Return references.`)
   }

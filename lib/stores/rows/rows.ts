@@ -101,7 +101,8 @@ export interface RowsWithin {
   /** Lets a statement fail, with these words, so that the transaction can't be committed: not even from outside of a savepoint. */
   spoil(reason: string): Promise<void>
   /**
-   * Asked outside of the transaction. `unrecorded`: only the savepoint in which `write` was called is rolled back. `ended`: it is
+   * Asked outside of the transaction. `unrecorded`: only the savepoint in which `write` was called is rolled back, and the rest
+   * has ended. `ended`: it is
    * committed, or a crash has lost it.
    */
   ending(): Promise<{ readonly state: 'open' | 'ended' | 'aborted' | 'unrecorded'; readonly now: Interval }>
