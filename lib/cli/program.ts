@@ -1,6 +1,7 @@
 import { Command, CommanderError, Option } from 'commander'
 import { isAlonceError } from '../errors.ts'
 import type { RecordKey } from '../records/record.ts'
+import { DAY_MS, MAX_RETAIN_MS } from '../records/time.ts'
 import { createTable, doctor, findPowertoolsRecord, purge } from './doctor.ts'
 import { countOption, durationOption, errorLine, printable } from './format.ts'
 import { get, watch } from './get-and-watch.ts'
@@ -14,7 +15,6 @@ import { run } from './run.ts'
 import { type ActionOf, Session } from './session.ts'
 
 const SECOND = 1000
-const DAY = 86_400 * SECOND
 
 /** Runs a command line. Never throws. @returns the exit status */
 export async function alonce(args: readonly string[], host: CliHost): Promise<number> {
@@ -88,7 +88,11 @@ function programOf({ out, err, versions }: CliHost, json: boolean, action: Actio
   return program
 }
 
-function duration(flags: string, description: string, [min, byDefault, max = DAY]: readonly [number, string, number?]): Option {
+function duration(
+  flags: string,
+  description: string,
+  [min, byDefault, max = DAY_MS]: readonly [number, string, number?],
+): Option {
   const parse = durationOption(min, max)
   return new Option(flags, description).argParser(parse).default(parse(byDefault), byDefault)
 }
@@ -156,7 +160,7 @@ function addInterventions(program: Command, action: ActionOf): void {
     .description('complete a stuck operation by hand: it does not run again')
     .requiredOption('--result <json>', 'what every call gets: JSON, or undefined')
     .option('--again', 'correct the result of one that is settled, or replace a stored error')
-    .addOption(duration('--retain <duration>', 'how long calls get it', [SECOND, '31d', 400 * DAY]))
+    .addOption(duration('--retain <duration>', 'how long calls get it', [SECOND, '31d', MAX_RETAIN_MS]))
     .action(action((session, parsed) => settleOperation(session, keyOf(parsed), parsed.opts())))
 }
 

@@ -3,8 +3,9 @@ import { checkOnce, hasRun } from '../check.ts'
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
 import { innermost, resultOf } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
-import { isLargeStep, type Replies, type SendOptions } from '../records/command.ts'
+import type { Replies, SendOptions } from '../records/command.ts'
 import type { StoredResult } from '../records/record.ts'
+import { isLargeStep, NO_OUTCOME, NO_VALUE } from '../records/step-values.ts'
 import { atMost, keepingAlive } from '../runtime.ts'
 import { noteLateResult } from '../stores/late-results.ts'
 import { type Claim, Delivery } from './claim.ts'
@@ -15,10 +16,6 @@ import { checkSize, jsonCodec, recall, storedValue } from './result-encoding.ts'
 const MAX_CHECKPOINTS = 32
 /** What every store must take. */
 const MAX_CHECKPOINT_BYTES = 262_144
-/** In place of a value that can't be stored. No codec has this name, so reading it fails. */
-const NO_VALUE = '?:'
-/** In place of the value of a step that has left work for later, as an Observable does: that may have begun, or never will. */
-const NO_OUTCOME = '!:'
 
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()

@@ -17,7 +17,7 @@ import { resultOf, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
 import type { KeyPart } from '../records/key.ts'
-import { DAY_MS } from '../records/time.ts'
+import { DAY_MS, MAX_RETAIN_MS } from '../records/time.ts'
 import { type Store, storeOption } from '../stores/store.ts'
 import type { Reconcile, ReconcileDecision, Unchecked } from './crashed-attempt.ts'
 import { type LegacyRecords, predecessorOf } from './legacy-records.ts'
@@ -155,7 +155,6 @@ export interface Plan {
 const MAX_OPERATION_CHARS = 128
 export const MAX_LEASE_MS: number = DAY_MS
 const MAX_WAIT_MS = 900_000
-const MAX_RETAIN_MS = 400 * DAY_MS
 const POLICIES = ['reject', 'run-unprotected'] as const
 
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */

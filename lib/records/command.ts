@@ -285,6 +285,3 @@ export function isOwnStep(record: AlonceRecord, { fence, reason, by }: Step, { r
   if (!resent || last?.fence !== fence || last.by !== by) return false
   return reason === undefined || last.reason === reason
 }
-
-/** The tries of such a step could keep a line full, and a store may refuse it though it takes others. */
-export const isLargeStep = (value: string): boolean => value.length > 8192

@@ -37,3 +37,5 @@ export interface Moment extends Interval {
 }
 
 export const DAY_MS = 86_400_000
+/** The most that `retainMs` may be: 400 days. A bundler would keep a product where nobody uses it. */
+export const MAX_RETAIN_MS = 34_560_000_000

@@ -1,5 +1,5 @@
 import { isNoId } from '../../idempotency/key.ts'
-import { DAY_MS } from '../../records/time.ts'
+import { DAY_MS, MAX_RETAIN_MS } from '../../records/time.ts'
 import { MIN_LEASE_MS } from '../../stores/raft/protocol.ts'
 import { memberText } from './json-text.ts'
 import { Problem } from './problem.ts'
@@ -34,7 +34,7 @@ export const FIELDS: { readonly [name in keyof Fields]: Schema } = {
     description: 'Names one attempt: a new random id for each, and the same one in all its requests.',
   },
   leaseMs: { type: 'integer', minimum: MIN_LEASE_MS, maximum: DAY_MS, default: 60_000, description: 'How long it stays yours.' },
-  retainMs: { type: 'integer', minimum: 1, maximum: 400 * DAY_MS, default: DAY_MS, description: 'How long it is replayed.' },
+  retainMs: { type: 'integer', minimum: 1, maximum: MAX_RETAIN_MS, default: DAY_MS, description: 'How long it is replayed.' },
   fence: { type: 'integer', minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description: 'The fence of the grant.' },
   label: { type: 'string', minLength: 0, maxLength: 256, description: 'Shown to people. Never a secret.' },
   hold: { type: 'boolean', default: false, description: 'If this attempt dies, no other begins until an operator decides.' },

@@ -11,7 +11,7 @@ import type {
   Started,
 } from '../../records/command.ts'
 import type { RecordKey, ResultPointer, StoredResult } from '../../records/record.ts'
-import { DAY_MS } from '../../records/time.ts'
+import { DAY_MS, MAX_RETAIN_MS } from '../../records/time.ts'
 import { sha256 } from '../../runtime.ts'
 import type { Call } from '../call.ts'
 import { type Item, ttlSeconds } from './fields.ts'
@@ -37,8 +37,6 @@ export const MIN_BYTES_PER_MS = 375
  * first.
  */
 const POINTER = '\u0000'
-/** How long a checkpoint is kept whose record has no TTL. */
-const MAX_RETAIN_MS = 400 * DAY_MS
 /** Each renewal lets the record live longer, but not its checkpoints. So they are kept for as long as an attempt may last. */
 const MAX_ATTEMPT_MS = 30 * DAY_MS
 /** Of the day for which they outlive the record. A retry that comes sooner need not write them all anew. */

@@ -2,6 +2,7 @@ import { refuseUnknown } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
 import type { Command, CommandType, Reply, ReplyTo, SendOptions } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
+import { isNote } from '../../records/step-values.ts'
 import type { ClockReading, Interval } from '../../records/time.ts'
 import { backOffMs, type Runtime, systemDefer } from '../../runtime.ts'
 import { type CallOptions, callSettings } from '../call-options.ts'
@@ -39,7 +40,6 @@ const MAX_RESULT_BYTES = 6 * 1024 * 1024
 const MAX_HEAD_BYTES = 64 * 1024
 /** Steps leave so much for what later attempts add to the record, and for the notes of steps that do not fit. */
 const RESERVE_BYTES = 16 * 1024
-const NOTE_CHARS = 2
 /** One begin or acquire in so many deletes twice as many old rows. Not a later write: after the last, Lambda freezes the process. */
 const PURGE_EVERY = 50
 const PURGE_REST_MS = 30_000
@@ -197,8 +197,7 @@ class RowStore implements Store {
     const row = rowOf(record)
     const { maxBodyBytes = Number.POSITIVE_INFINITY } = this.#connection.rows
     if (command.type !== 'once.checkpoint') return row
-    const isNote = command.value.length <= NOTE_CHARS && replies.length === 0
-    const most = isNote ? maxBodyBytes : maxBodyBytes - RESERVE_BYTES
+    const most = isNote(command.value) && replies.length === 0 ? maxBodyBytes : maxBodyBytes - RESERVE_BYTES
     if (row.body.length <= most) return row
     throw new AlonceError('RESULT_TOO_LARGE', `The checkpoints must fit into ${most} bytes together. Return references.`)
   }

@@ -1,5 +1,6 @@
-import { isLargeStep, type OnceCheckpoint, type Reply } from '../../records/command.ts'
+import type { OnceCheckpoint, Reply } from '../../records/command.ts'
 import type { AlonceRecord } from '../../records/record.ts'
+import { isLargeStep } from '../../records/step-values.ts'
 import type { Moment } from '../../records/time.ts'
 import { transition } from '../../records/transition.ts'
 import type { RowsCall } from './call.ts'
