@@ -47,6 +47,19 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(winners).toEqual(['B B', 'A B'])
   })
 
+  test('a handle that is kept gives a later call the steps and downstream keys of the first', async () => {
+    const s = await stage(backend)
+    const { store } = s.actor()
+    let kept: Operation | undefined
+    const pay = (key: string) =>
+      withIdempotency({ store, operation: 'charge', key }, async (operation) => {
+        kept ??= operation
+        return [await kept.checkpoint('charge', () => key), kept.downstreamKey('charge')]
+      })
+    const [, downstreamKey] = await s.world.run(pay('Ann'))
+    expect(await s.world.run(pay('Bob'))).toEqual(['Ann', downstreamKey])
+  })
+
   test('a step changes nothing of which operation is current, within it or after it', async () => {
     const s = await stage(backend)
     const [a, { promise: taken, resolve }] = [s.actor(), Promise.withResolvers<void>()]

@@ -107,7 +107,11 @@ describe.each(backends)('attempts that die or fail, on $name', (backend) => {
     },
   )
 
-  test.each(['fails', 'is taken back'])('I60 a step that was held outlives retainMs when the next attempt %s', async (how) => {
+  test.each([
+    [401, 'fails', 'hold'],
+    [401, 'is taken back', 'hold'],
+    [2, 'fails', 'retry'],
+  ] as const)('I60 a step that was held lasts %i days when the next attempt %s, with onCrash %s', async (days, how, onCrash) => {
     const s = await stage(backend)
     const { store, ...rest } = payment(s.actor())
     const options = { store, ...rest, onCrash: 'hold' } as const
@@ -125,9 +129,9 @@ describe.each(backends)('attempts that die or fail, on $name', (backend) => {
       vi.spyOn(store, 'execute').mockImplementationOnce((begin) =>
         execute(begin).then(() => Promise.reject(new Error('no answer'))),
       )
-    await s.world.run(outcome(withIdempotency({ ...options, onError: 'retry' }, declined)))
+    await s.world.run(outcome(withIdempotency({ ...options, onCrash, onError: 'retry' }, declined)))
     const { status, attempt, purgeAtMs = 0 } = (await s.record('charge', 'p1')) ?? {}
-    expect([status, attempt, Math.round((purgeAtMs - s.world.now) / DAY_MS)]).toEqual([undefined, 2, 401])
+    expect([status, attempt, Math.round((purgeAtMs - s.world.now) / DAY_MS)]).toEqual([undefined, 2, days])
     expect(await s.world.run(withIdempotency(options, pay))).toBe('ch_1')
     expect(charge).toHaveBeenCalledOnce()
   })

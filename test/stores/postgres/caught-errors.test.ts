@@ -6,7 +6,6 @@ import { postgresStore, postgresTable } from 'alonce/postgres'
 import pg from 'pg'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
-import type { RecordKey } from '../../../lib/records/record.ts'
 import { statements } from '../../../lib/stores/postgres/sql.ts'
 import { serverMissing, serverUrl } from '../../support/servers.ts'
 
@@ -103,13 +102,22 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
   test('I34 a transaction around the call has failed in a savepoint, and is not rolled back yet: no receipt is stored', async () => {
     const { within, options } = await setUp()
     await within.query('SAVEPOINT earlier')
-    const key = await withIdempotency({ ...options, key: 'p1' }, async (operation) => {
+    await withIdempotency({ ...options, key: 'p1', leaseMs: 2000 }, async (operation) => {
       await operation.complete('never paid', { within })
       await expect(within.query('SELECT 1 / 0')).rejects.toThrow('division')
-      return operation.key as RecordKey
+      return 'never paid'
     })
     await within.query('ROLLBACK')
-    expect(await options.store.read(key)).toMatchObject({ status: 'in-progress' })
+    expect(await withIdempotency({ ...options, key: 'p1', waitMs: 20_000 }, () => 'paid')).toBe('paid')
+  })
+
+  test('statements of a failed Promise.all follow the ROLLBACK, and commit by themselves', async () => {
+    const { within } = await setUp()
+    await within.query('CREATE TEMPORARY TABLE credits (turn int); COMMIT AND CHAIN')
+    const credit = within.query('INSERT INTO credits VALUES (1)').then(() => within.query('INSERT INTO credits VALUES (2)'))
+    await Promise.all([credit, Promise.reject(new Error('no funds'))]).catch(() => within.query('ROLLBACK'))
+    await credit
+    expect((await within.query('TABLE credits')).rows).toEqual([{ turn: 2 }])
   })
 
   test('I34 a nested transaction is rolled back, payment and all: no receipt is stored', async () => {
