@@ -34,6 +34,7 @@ export class AlonceAlarms extends Construct {
     super(scope, id)
     refuseUnknown({ ...props }, 'AlonceAlarms', ['table', 'services', 'actions'])
     const { table, services = [], actions = [] } = props
+    const distinct = new Map(services.map((source) => [`${source.namespace} ${source.service}`, source]))
     this.all = [
       this.#alarm('Throttled', {
         metric: table.metricThrottles(),
@@ -48,7 +49,7 @@ export class AlonceAlarms extends Construct {
         evaluationPeriods: 2,
         alarmDescription: 'Requests fail inside DynamoDB. The library retries them. Check AWS Health.',
       }),
-      ...services.flatMap((source) => this.#eventAlarms(new AlonceEvents(source))),
+      ...[...distinct.values()].flatMap((source) => this.#eventAlarms(new AlonceEvents(source))),
     ]
     for (const alarm of this.all) alarm.addAlarmAction(...actions)
   }

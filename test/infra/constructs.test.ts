@@ -299,8 +299,8 @@ describe('metrics', () => {
   })
 })
 
-test('services of one name in two namespaces each have their alarms', () => {
-  const services = ['Shop', 'Bank'].map((namespace) => ({ namespace, service: 'pay' }))
+test('services of one name in two namespaces each have their alarms, once', () => {
+  const services = ['Shop', 'Shop', 'Bank', 'Bank'].map((namespace) => ({ namespace, service: 'pay' }))
   const ids = tableWith()
     .table.alarms({ services })
     .all.map(({ node }) => node.id)
