@@ -198,8 +198,12 @@ export function askWithin(client: PostgresClient): Ask {
   const isSql = 'begin' in client && 'unsafe' in client && !('savepoint' in client)
   // They would run each statement elsewhere, or wait until this transaction has ended.
   if (isPool(client) || isSql || isPglite(client)) throw notInTransaction()
-  return ask
+  return async (text, values) => [...(await ask(text, values))].map(inLowerCase)
 }
+
+/** The caller's client may rename columns, as `postgres.pascal` does. Ours are single words. */
+const inLowerCase = (answer: Answer): Answer =>
+  Object.fromEntries(Object.entries(answer).map(([column, value]) => [column.toLowerCase(), value]))
 
 export const notInTransaction = (): AlonceError =>
   configInvalid(
@@ -217,7 +221,13 @@ function askAny(client: PostgresClient, option: string): Ask {
       'is a Bun.SQL that may run a statement in somebody else’s transaction. Take Bun 1.4.5 or later, or "pg".',
     )
   // First: Neon's client has an `unsafe` too, which sends nothing.
-  if (typeof either.query === 'function') return async (text, values) => rowsIn(await (client as QueryClient).query(text, values))
+  if (typeof either.query === 'function')
+    return async (text, values) => {
+      const answer = await (client as QueryClient).query(text, values)
+      // From the store's own client it may be a swallowed failure, and is asked again.
+      if (!answer && option === 'within') throw noRows()
+      return rowsIn(answer)
+    }
   if (typeof either.unsafe === 'function')
     return async (text, values) => (await (client as UnsafeClient).unsafe(text, values)) as readonly Answer[]
   const known =
@@ -230,8 +240,11 @@ function askAny(client: PostgresClient, option: string): Ask {
 function rowsIn(answer: Awaited<ReturnType<QueryClient['query']>>): readonly Answer[] {
   const rows = 'rows' in answer ? answer.rows : answer
   if (!Array.isArray(rows[0])) return rows as readonly Answer[]
-  throw configInvalid('query', 'must resolve to the rows as objects, or to { rows }. With Sequelize add type: "SELECT".')
+  throw noRows()
 }
+
+const noRows = (): AlonceError =>
+  configInvalid('query', 'must resolve to the rows as objects, or to { rows }. With Sequelize add type: "SELECT".')
 
 /** What can't be helped by another try, by SQLSTATE: https://www.postgresql.org/docs/current/errcodes-appendix.html */
 const LASTING: readonly (readonly [RegExp, ErrorCode, string])[] = [

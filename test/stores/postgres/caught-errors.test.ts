@@ -4,6 +4,7 @@ import { currentOperation, type Operation, withIdempotency, withLock } from 'alo
 import { fetchIdempotency } from 'alonce/http'
 import { postgresStore, postgresTable } from 'alonce/postgres'
 import pg from 'pg'
+import postgres from 'postgres'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
 import { statements } from '../../../lib/stores/postgres/sql.ts'
@@ -58,6 +59,28 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
       return said
     })
     expect(await call.catch(({ code }) => code)).toBe(told)
+  })
+
+  test('I34 a transaction of a client that capitalizes its columns completes and guards', async () => {
+    const { options } = await setUp()
+    const sql = postgres(serverUrl('postgres'), { transform: postgres.pascal })
+    onTestFinished(() => sql.end())
+    const book = (operation: Operation) =>
+      withLock({ store: options.store, key: 'account' }, (lock) =>
+        sql.begin((within) => lock.guard({ within }).then(() => operation.complete('paid', { within }))),
+      )
+    expect(await withIdempotency({ ...options, key: 'p1' }, book)).toBe('paid')
+    expect(await withIdempotency({ ...options, key: 'p1' }, () => 'again')).toBe('paid')
+  })
+
+  test('I34 a query that returns nothing is told so, and that is no final error', async () => {
+    const { within, options } = await setUp()
+    const query = async (text: string, values: unknown[]) => void (await within.query(text, values))
+    const call = withIdempotency({ ...options, key: 'p1', onError: 'store' }, ({ complete }) =>
+      complete('paid', { within: { query } }).finally(() => within.query('ROLLBACK')),
+    )
+    await expect(call).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'query' })
+    expect(await withIdempotency({ ...options, key: 'p1' }, () => 'mended')).toBe('mended')
   })
 
   const isBalanced = (text: unknown): boolean => /^SELECT(?!.* FOR )/s.test(String(text))
