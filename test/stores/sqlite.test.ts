@@ -352,15 +352,21 @@ test.runIf(process.platform === 'linux')(
   },
 )
 
-test('a disk that stays full is not given a checkpoint at each write: each would stop the process', async () => {
+test.each([
+  ['that leaves the log full is not repeated for a second: each would stop the process', true, 2],
+  ['that empties the log is repeated at once: results would starve on a nearly full disk', false, 4],
+])('a checkpoint for want of room %s', async (_, hasReader, checkpoints) => {
   let nowMs = 0
-  const database = new DatabaseSync(join(folder, 'stays-full.db'))
+  const path = join(folder, `full-${hasReader}.db`)
+  using database = new DatabaseSync(path)
+  using reader = new DatabaseSync(path)
   const rows = new FileRows(database, { wall: Date.now, monotonic: () => nowMs })
-  await rows.load('k')
+  const write = (key: string, body: string) => rows.swap(key, undefined, { ...row(1), body, untilMs: EVER })
+  await write('a', 'x')
+  if (hasReader) reader.exec('BEGIN; SELECT * FROM alonce')
+  await write('b', 'x')
   database.exec('PRAGMA max_page_count = 1')
-  const exec = vi.spyOn(database, 'exec')
-  for (nowMs of [0, 1, 999, 1000])
-    await expect(rows.swap('k', undefined, { ...row(1), body: 'x'.repeat(9000), untilMs: EVER })).rejects.toThrow()
-  expect(exec.mock.calls.filter(([sql]) => sql.includes('PASSIVE'))).toHaveLength(2)
-  rows.close()
+  const spies = [vi.spyOn(database, 'exec'), vi.spyOn(database, 'prepare')]
+  for (nowMs of [0, 1, 999, 1000]) await expect(write('c', 'x'.repeat(9000))).rejects.toThrow()
+  expect(spies.flatMap(({ mock }) => mock.calls.filter(([sql]) => sql.includes('PASSIVE')))).toHaveLength(checkpoints)
 })
