@@ -38,6 +38,7 @@ describe('options are checked when the handler is made', () => {
     ['predecessor', () => httpIdempotency(fine, { ...valid, predecessor: {} } as never)],
     ['fingerprnt', () => httpIdempotency(fine, { ...valid, fingerprnt: 1 } as never)],
     ['fingerprint', () => httpIdempotency(fine, { ...valid, fingerprint: 'body' as never })],
+    ['fingerprint', () => fetchIdempotency(answers, { ...valid, fingerprint: (_, body, account?: string) => [account, body] })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: 500 as never })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: (status) => ({ 200: true })[status] as boolean })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: ((response: Response) => response.ok) as never })],
@@ -886,6 +887,46 @@ describe('a reconcile function finds out what became of a request whose process 
       })
     }
   })
+})
+
+describe('an odd failure is not taken for done', () => {
+  const fail = (): never => expect.unreachable()
+  /** As those of @hono/node-server and srvx, which check nothing until it is read. */
+  const lazy = (members: PropertyDescriptorMap) => Object.defineProperties(new Response(null, { status: 502 }), members)
+
+  test.each([
+    ['a status that is a text', { status: { value: '429' } }],
+    ['headers that can’t be read', { headers: { get: fail } }],
+  ])('H1 after %s the next request runs', async (_, members) => {
+    const pay = fetchIdempotency(vi.fn(() => new Response('paid')).mockReturnValueOnce(lazy(members)), options())
+    await pay(post())
+    expect(await (await pay(post())).text()).toBe('paid')
+  })
+
+  test('H1 isFinalStatus reads a text as its number', () => {
+    expect(['402', '429', '503'].map((status) => isFinalStatus(status as never))).toEqual([true, false, false])
+  })
+
+  test.each([
+    ['an answer whose status can’t be read', () => ({ toJSON: fail })],
+    [
+      'the status of a failed step, as a text',
+      () =>
+        currentOperation()
+          .checkpoint('book', () => Promise.reject({ status: '404' }))
+          .catch(({ status }) => ({ statusCode: status })),
+    ],
+  ])('H1 under a hold, %s leaves the record held', async (_, answer) => {
+    const pay = httpIdempotency(async (_event: object) => answer(), { ...options(), onCrash: 'hold', onEvent: () => undefined })
+    await pay(httpEvent(sent), context)
+    expect(await pay(httpEvent(sent), context)).toMatchObject({ statusCode: 409 })
+  })
+})
+
+test('a scope gets no further argument of the handler: a parameter with a default makes all callers one', async () => {
+  const pay = fetchIdempotency((_, user: string) => new Response(user), { ...options(), scope: (_, user = 'guest') => user })
+  await pay(post(), 'ann')
+  expect(await (await pay(post(), 'bob')).text()).toBe('ann')
 })
 
 test('H3 a response counts as one where a server has replaced the global class, as @hono/node-server 1 does', async () => {

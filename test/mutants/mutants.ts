@@ -687,8 +687,8 @@ const bugs = {
     },
     {
       name: 'a response of 5xx is stored',
-      find: 'statusCode < 500 && !PASSING.has(statusCode)',
-      replace: '!PASSING.has(statusCode)',
+      find: 'statusCode < 500 && !PASSING.has(Number(statusCode))',
+      replace: '!PASSING.has(Number(statusCode))',
     },
   ],
   'middleware/http/request.ts': [

@@ -174,7 +174,8 @@ const DECLINED = 402
 
 /** Frameworks answer with the status of an error that nobody has caught: a ledger's 404 would be final, after the charge. */
 function comesOfStep(status: number, { checkpoints }: Attempt): boolean {
-  const hasStatus = (error: unknown) => readable(() => [Object(error).status, Object(error).statusCode].includes(status))
+  const hasStatus = (error: unknown) =>
+    readable(() => [Object(error).status, Object(error).statusCode].map(Number).includes(status))
   return status >= 400 && status !== DECLINED && [...checkpoints.unknown.values()].some(hasStatus)
 }
 
@@ -192,7 +193,7 @@ async function judged<A>(
 ): Promise<Judged> {
   const { stores, plan } = settings
   try {
-    const status = answers.status(answer)
+    const status = readable(() => answers.status(answer)) ?? Number.NaN
     if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }

@@ -142,7 +142,8 @@ interface Kept {
 const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
   // Not by its class: some servers replace the global one.
   isAnswer: (value): value is Response => 'bodyUsed' in Object(value) && 'status' in Object(value),
-  status: (answer) => (isStandIn(answer) ? 'streams' : statusOf(answer)),
+  // The responses of some servers check their headers only when these are read.
+  status: (answer) => (readable(() => isStandIn(answer)) ? 'streams' : statusOf(answer)),
   keep: (answer) => keep(answer, omitted),
   replay: (kept) => replayed(kept, omitted),
   unused: (answer, kept) => (isTaken(answer) ? madeAnew(answer, kept, omitted) : answer),
@@ -150,8 +151,8 @@ const fetchAnswers = ({ omitted }: HttpSettings): Answers<Response> => ({
   problem: ({ status, headers, body }) => new Response(body, { status, headers }),
 })
 
-/** `Response.error()` has the status 0, which no server can send. A handler in JavaScript may return nothing. */
-const statusOf = (answer: Response): number => (answer?.status === 0 ? 502 : answer?.status)
+/** `Response.error()` has the status 0, which no server can send. A handler in JavaScript may return nothing. Some servers keep a text. */
+const statusOf = (answer: Response): number => (answer?.status === 0 ? 502 : Number(answer?.status))
 
 /**
  * `NextResponse.next()` and `.rewrite()` tell the host to run the route afterwards, and so would each replay. What such a server has

@@ -1,5 +1,5 @@
 import { METHODS, STATUS_CODES } from 'node:http'
-import { checkUnary, computed, readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
+import { arityOf, checkUnary, computed, readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { askHook, unrejected } from '../../events.ts'
 import { type IdempotencyOptions, type Payload, type Plan, planOf } from '../../idempotency/options.ts'
@@ -87,6 +87,8 @@ export function httpSettings<Q>(options: HttpIdempotencyOptions<Q>): HttpSetting
   if ('predecessor' in options) throw configInvalid('predecessor', 'is not an option of HTTP: use makeIdempotent meanwhile.')
   const { header, methods, fingerprint, storeWhen, omitHeaders, statuses, documentationUrl, ...rest } = options
   for (const [name, given] of Object.entries({ fingerprint, storeWhen })) synchronous(name, given)
+  if (fingerprint && arityOf(fingerprint) > 2)
+    throw configInvalid('fingerprint', 'gets only the request and its body here: give it two parameters.')
   return {
     plan: planOf<[request: Q]>({ ...rest, key: () => undefined }),
     fingerprint: fingerprint as HttpSettings['fingerprint'],
@@ -150,7 +152,7 @@ const PASSING: ReadonlySet<number> = new Set([401, 403, 407, 408, 409, 423, 425,
  */
 export function isFinalStatus(statusCode: number): boolean {
   if (Number.isNaN(Number(statusCode))) throw configInvalid('storeWhen', 'has given isFinalStatus no status. Give it a number.')
-  return statusCode < 500 && !PASSING.has(statusCode)
+  return statusCode < 500 && !PASSING.has(Number(statusCode))
 }
 
 /** Whether it reads a member that no number has. */
