@@ -77,6 +77,7 @@ export class RetryingSender {
           throw log.outdated
         }
         dropIdle(log)
+        log.noteFailure(error)
         const verdict = judge(error, tableName)
         if (request.writes && mayBeApplied(verdict, log)) call.resent = true
         if (verdict.kind === 'refused') return connections.count({ refused: true, item: verdict.item, by: verdict.by })

@@ -17,7 +17,7 @@ export class RequestLog {
   #requests = 0
   /** The last request was not applied, says its answer. An internal error (5xx) does not say it, and a success may break off in its body. */
   #isRefused = false
-  /** An earlier request than the last may have been applied. */
+  /** An earlier try than the last may have been applied. */
   isRepeated = false
   /** The last request went out, and no response came. */
   isBroken = false
@@ -47,6 +47,11 @@ export class RequestLog {
   /** The same, or nobody has seen the requests. */
   get isUnsure(): boolean {
     return this.isRepeated || this.#requests === 0
+  }
+
+  /** A retry of the client may fail before its request, for want of credentials: that error says nothing of the one before. */
+  noteFailure(error: unknown): void {
+    if (this.#requests > 0 && Object(error).$metadata?.attempts > this.#requests) this.isRepeated ||= !this.#isRefused
   }
 
   /** Makes an HTTP request, and notes it and the server's time in its reply. `request` gives raw responses, errors too. */

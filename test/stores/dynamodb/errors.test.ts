@@ -136,6 +136,25 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_DENIED' })
   })
 
+  test.each([{ name: 'CredentialsProviderError' }, { code: 'ECONNREFUSED' }, { name: 'Throttling' }])(
+    'an answer is lost, and the client’s own retry gets no credentials (%j): the write may be applied',
+    async (failure) => {
+      const client = new DynamoDBClient(localConfig({ maxAttempts: 2 }))
+      const store = dynamodbStore({ ...(await testTable()), client, ...PATIENT, maxAttempts: 1 })
+      const key = lockKey(randomUUID())
+      await store.read(key)
+      const { requestHandler } = client.config
+      const handle = requestHandler.handle.bind(requestHandler)
+      vi.spyOn(requestHandler, 'handle').mockImplementationOnce(async (request) => {
+        await handle(request)
+        vi.spyOn(client.config, 'signer').mockRejectedValueOnce(Object.assign(new Error('away'), failure))
+        throw Object.assign(new Error('socket hang up'), { code: 'ECONNRESET' })
+      })
+      await expect(store.execute({ ...acquire, key })).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
+      expect(await store.read(key)).toMatchObject({ holder: { owner: 'A' } })
+    },
+  )
+
   const refusingFirstKey = (refusal = 'ExpiredTokenException') =>
     ({
       handle: async ({ headers: { authorization, 'x-amz-target': target = '' } }: { headers: Record<string, string> }) => {
