@@ -112,6 +112,7 @@ test.each<[string, string, Rows]>([
     'a later version',
     swapping((key, version, next) => rows.swap(key, version && Math.min(version, rows.peek(key)?.version ?? version), next)),
   ],
+  ['an upsert', 'a row that is gone', swapping((key, version, next) => rows.swap(key, rows.peek(key) && version, next))],
   ['a purge that does not look again', 'a purge', purgingByKeys()],
   ['a never that is kept as 0', 'purgeAtMs', neverAsZero()],
   ['a body that is cut', 'largest', cutting],

@@ -47,6 +47,9 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
   'a swap that expects a later version, as after a failover, is not applied': async ({ write }) => {
     assert.deepEqual([await write(0), await write(2)], [true, false])
   },
+  'a swap that expects a row that is gone, as after a purge, is not applied': async ({ write }) => {
+    assert.deepEqual([await write(1), await write(0)], [false, true])
+  },
   'of twenty swaps at once, one is applied': async ({ rows, key, write }) => {
     for (let n = 0; n < 5; n++) {
       const bodies = Array.from({ length: 20 }, (_, writer) => `writer ${writer}`)
