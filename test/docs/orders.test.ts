@@ -257,6 +257,22 @@ test.each([
   for (const key of stuck) expect(await records.read(onceKey('ship', { key }))).toMatchObject({ label: key })
 })
 
+test.each([
+  ['exec', 'integer', 'already paid'],
+  ['exec', 'text', 'paid'],
+  ['prepare', 'integer', 'paid'],
+] as const)(
+  'on SQLite, after %s of a table with an order_id of %s, a paid order with a number is %s',
+  async (send, type, told) => {
+    using database = new DatabaseSync(':memory:')
+    database[send](TABLE.replace('order_id text', `order_id ${type}`))?.run()
+    const sql = sqlOf(database)
+    sql(`INSERT INTO payments VALUES ('old', $1, 'paid', 0)`, 7)
+    const pay = (await compiled(RECIPE))({ store: memoryStore(), sql, provider: { charge: async () => 'paid' } })
+    expect(await pay('7', 'a')).toBe(told)
+  },
+)
+
 // Needs PostgreSQL.
 test.skipIf(serverMissing('postgres'))('on PostgreSQL, one of many keys pays an order, and none a cancelled one', async () => {
   const schema = `orders_${randomUUID().slice(0, 8)}`

@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -921,6 +922,25 @@ describe('an odd failure is not taken for done', () => {
     await pay(httpEvent(sent), context)
     expect(await pay(httpEvent(sent), context)).toMatchObject({ statusCode: 409 })
   })
+})
+
+test.each([
+  [503, 200],
+  [422, 422],
+])('"in progress" as %i comes to %i behind a second wrapper, when the first request has ended', async (inProgress, status) => {
+  const inner = fetchIdempotency((): Promise<Response> => outer(post()).then(() => new Response()), {
+    ...options(),
+    statuses: { inProgress },
+  })
+  const outer = AsyncResource.bind(fetchIdempotency(inner, options()))
+  await inner(post())
+  expect(await outer(post())).toMatchObject({ status })
+})
+
+test('behind a REST API, a value without a status is replayed without its cookies', async () => {
+  const list = httpIdempotency(async (_event: object) => ({ cookies: 12, cakes: 1 }), options())
+  await list(restEvent(sent), context)
+  expect(await list(restEvent(sent), context)).toEqual({ cakes: 1 })
 })
 
 test('a scope gets no further argument of the handler: a parameter with a default makes all callers one', async () => {
