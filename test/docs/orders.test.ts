@@ -260,7 +260,7 @@ test.each([
 test.each([
   ['exec', 'integer', 'already paid'],
   ['exec', 'text', 'paid'],
-  ['prepare', 'integer', 'paid'],
+  ['prepare', 'integer', 'ERR_SQLITE_ERROR'],
 ] as const)(
   'on SQLite, after %s of a table with an order_id of %s, a paid order with a number is %s',
   async (send, type, told) => {
@@ -269,7 +269,7 @@ test.each([
     const sql = sqlOf(database)
     sql(`INSERT INTO payments VALUES ('old', $1, 'paid', 0)`, 7)
     const pay = (await compiled(RECIPE))({ store: memoryStore(), sql, provider: { charge: async () => 'paid' } })
-    expect(await pay('7', 'a')).toBe(told)
+    expect(await pay('7', 'a').catch(({ code }) => code)).toBe(told)
   },
 )
 
@@ -288,4 +288,6 @@ test.skipIf(serverMissing('postgres'))('on PostgreSQL, one of many keys pays an 
   await expect(cancel('o1')).rejects.toThrow('one_for_an_order')
   await cancel('o2')
   expect(await pay('o2', 'a')).toBe('already cancelled')
+  await sql('DROP INDEX one_for_an_order')
+  await expect(pay('o1', 'another tab')).rejects.toMatchObject({ code: '42P10' })
 })
