@@ -31,7 +31,7 @@ interface SqliteStatement {
 const BUSY_MS = 250
 /** After so many in a row the other may stand still. More would keep this process from hearing the other members of a quorum. */
 const MAX_VAIN_WAITS = 12
-/** After a checkpoint that has not emptied the log: each stops the process. */
+/** After a checkpoint that finds no room either: each stops the process. After any other, a rest would starve results. */
 const CHECKPOINT_REST_MS = 1000
 
 // With `synchronous = NORMAL`, or on macOS without `fullfsync`, a power cut could take back the last commits: a lock would be granted twice.
@@ -119,8 +119,11 @@ export class FileRows implements Rows {
   /** SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full. */
   #makeRoom(): void {
     if (this.#clock.monotonic() < this.#checkpointsFromMs) return
-    const pages = readable(() => Object(this.#database.prepare('PRAGMA wal_checkpoint(PASSIVE)').get()))
-    if (!pages || pages.checkpointed < pages.log) this.#checkpointsFromMs = this.#clock.monotonic() + CHECKPOINT_REST_MS
+    try {
+      this.#database.exec('PRAGMA wal_checkpoint(PASSIVE)')
+    } catch {
+      this.#checkpointsFromMs = this.#clock.monotonic() + CHECKPOINT_REST_MS
+    }
   }
 
   #look(get: SqliteStatement, key: string): Seen {

@@ -353,20 +353,25 @@ test.runIf(process.platform === 'linux')(
 )
 
 test.each([
-  ['that leaves the log full is not repeated for a second: each would stop the process', true, 2],
-  ['that empties the log is repeated at once: results would starve on a nearly full disk', false, 4],
-])('a checkpoint for want of room %s', async (_, hasReader, checkpoints) => {
+  ['fails', 2], // each would stop the process
+  ['succeeds', 4], // results would starve on a nearly full disk
+  ['meets a reader', 4],
+])('if a checkpoint for want of room %s, four failed writes in a second bring %i', async (how, checkpoints) => {
   let nowMs = 0
-  const path = join(folder, `full-${hasReader}.db`)
+  const path = join(folder, `full-${how}.db`)
   using database = new DatabaseSync(path)
   using reader = new DatabaseSync(path)
   const rows = new FileRows(database, { wall: Date.now, monotonic: () => nowMs })
   const write = (key: string, body: string) => rows.swap(key, undefined, { ...row(1), body, untilMs: EVER })
   await write('a', 'x')
-  if (hasReader) reader.exec('BEGIN; SELECT * FROM alonce')
+  if (how === 'meets a reader') reader.exec('BEGIN; SELECT * FROM alonce')
   await write('b', 'x')
   database.exec('PRAGMA max_page_count = 1')
-  const spies = [vi.spyOn(database, 'exec'), vi.spyOn(database, 'prepare')]
+  const tried = vi.fn(() => how === 'fails' && expect.unreachable('no room in the file'))
+  database.setAuthorizer((_, pragma) => {
+    if (pragma === 'wal_checkpoint') tried()
+    return 0
+  })
   for (nowMs of [0, 1, 999, 1000]) await expect(write('c', 'x'.repeat(9000))).rejects.toThrow()
-  expect(spies.flatMap(({ mock }) => mock.calls.filter(([sql]) => sql.includes('PASSIVE')))).toHaveLength(checkpoints)
+  expect(tried).toHaveBeenCalledTimes(checkpoints)
 })
