@@ -274,20 +274,23 @@ test.each([
 )
 
 // Needs PostgreSQL.
-test.skipIf(serverMissing('postgres'))('on PostgreSQL, one of many keys pays an order, and none a cancelled one', async () => {
-  const schema = `orders_${randomUUID().slice(0, 8)}`
-  const pool = new pg.Pool({ connectionString: serverUrl('postgres'), options: `-c search_path=${schema}`, max: 4 })
-  onTestFinished(() => pool.end())
-  await pool.query(`CREATE SCHEMA ${schema}; ${TABLE} ${MARK}`)
-  const sql = async (text: string, ...values: unknown[]) => (await pool.query(text, values)).rows
-  const pay = (await compiled(RECIPE))({ store: memoryStore(), sql, provider: { charge: async () => 'paid' } })
-  const payAll = () => KEYS.map((key) => pay('o1', key))
-  await Promise.allSettled(payAll())
-  expect((await Promise.all(payAll())).sort()).toEqual(['already paid', 'already paid', 'paid'])
-  const cancel = (orderId: string) => sql(`INSERT INTO payments VALUES ($1, $1, 'cancelled', 0)`, orderId)
-  await expect(cancel('o1')).rejects.toThrow('one_for_an_order')
-  await cancel('o2')
-  expect(await pay('o2', 'a')).toBe('already cancelled')
-  await sql('DROP INDEX one_for_an_order')
-  await expect(pay('o1', 'another tab')).rejects.toMatchObject({ code: '42P10' })
-})
+test.skipIf(serverMissing('postgres')).each(['text', 'varchar'])(
+  'on PostgreSQL with %s, one of many keys pays an order, and none a cancelled one',
+  async (type) => {
+    const schema = `orders_${randomUUID().slice(0, 8)}`
+    const pool = new pg.Pool({ connectionString: serverUrl('postgres'), options: `-c search_path=${schema}`, max: 4 })
+    onTestFinished(() => pool.end())
+    await pool.query(`CREATE SCHEMA ${schema}; ${TABLE.replaceAll('text', type)} ${MARK}`)
+    const sql = async (text: string, ...values: unknown[]) => (await pool.query(text, values)).rows
+    const pay = (await compiled(RECIPE))({ store: memoryStore(), sql, provider: { charge: async () => 'paid' } })
+    const payAll = () => KEYS.map((key) => pay('o1', key))
+    await Promise.allSettled(payAll())
+    expect((await Promise.all(payAll())).sort()).toEqual(['already paid', 'already paid', 'paid'])
+    const cancel = (orderId: string) => sql(`INSERT INTO payments VALUES ($1, $1, 'cancelled', 0)`, orderId)
+    await expect(cancel('o1')).rejects.toThrow('one_for_an_order')
+    await cancel('o2')
+    expect(await pay('o2', 'a')).toBe('already cancelled')
+    await sql('DROP INDEX one_for_an_order')
+    await expect(pay('o1', 'another tab')).rejects.toMatchObject({ code: '42P10' })
+  },
+)

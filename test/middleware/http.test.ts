@@ -943,8 +943,12 @@ test('behind a REST API, a value without a status is replayed without its cookie
   expect(await list(restEvent(sent), context)).toEqual({ cakes: 1 })
 })
 
-test('a scope gets no further argument of the handler: a parameter with a default makes all callers one', async () => {
-  const pay = fetchIdempotency((_, user: string) => new Response(user), { ...options(), scope: (_, user = 'guest') => user })
+test('scope and fingerprint get no further argument of the handler: a parameter with a default makes all callers one', async () => {
+  const pay = fetchIdempotency((_, user: string) => new Response(user), {
+    ...options(),
+    scope: (_, user = 'guest') => user,
+    fingerprint: (_, _body, user = 'guest') => user,
+  })
   await pay(post(), 'ann')
   expect(await (await pay(post(), 'bob')).text()).toBe('ann')
 })
