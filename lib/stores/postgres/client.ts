@@ -95,7 +95,7 @@ export const isPostgres3 = (client: object): boolean =>
  * @throws AlonceError `CONFIG_INVALID`
  */
 export function askOf(client: PostgresClient): Ask {
-  const ask = askAny(client, 'client')
+  const send = sendOf(client, 'client')
   // What begin() and transaction() hand over.
   if ('savepoint' in client || 'rollback' in client) throw inTransaction()
   if (isPostgres3(client))
@@ -110,7 +110,8 @@ export function askOf(client: PostgresClient): Ask {
   if (!('unsafe' in client || typeof client.query === 'function'))
     throw configInvalid('client', 'is a proxy that hides what it stands for. Give the store the sql of "postgres" itself.')
   // Of `postgres`, only one with `max: 1` lets others into a transaction.
-  return 'unsafe' in client ? ask : (text, values) => askSingle(client, text, values)
+  if ('unsafe' in client) return async (text, values) => rowsIn(await send(text, values))
+  return (text, values) => askSingle(client, text, values)
 }
 
 /** In place of a row: the server may be behind. Its connection is closed: after a failover, a new one leads to the primary. */
@@ -194,11 +195,15 @@ export const isPglite = (client: PostgresClient): boolean => 'waitReady' in clie
  * @throws AlonceError `CONFIG_INVALID`
  */
 export function askWithin(client: PostgresClient): Ask {
-  const ask = askAny(client, 'within')
+  const send = sendOf(client, 'within')
   const isSql = 'begin' in client && 'unsafe' in client && !('savepoint' in client)
   // They would run each statement elsewhere, or wait until this transaction has ended.
   if (isPool(client) || isSql || isPglite(client)) throw notInTransaction()
-  return async (text, values) => [...(await ask(text, values))].map(inLowerCase)
+  return async (text, values) => {
+    const reply = await send(text, values)
+    if (!reply) throw noRows()
+    return [...rowsIn(reply)].map(inLowerCase)
+  }
 }
 
 /** The caller's client may rename columns, as `postgres.pascal` does. Ours are single words. */
@@ -213,7 +218,9 @@ export const notInTransaction = (): AlonceError =>
 
 const isOldBun = (): boolean => (process.versions['bun']?.localeCompare('1.4.5', 'en', { numeric: true }) ?? 0) < 0
 
-function askAny(client: PostgresClient, option: string): Ask {
+type Reply = Awaited<ReturnType<QueryClient['query']>>
+
+function sendOf(client: PostgresClient, option: string): (...statement: Parameters<Ask>) => PromiseLike<Reply> {
   const either: Partial<QueryClient & UnsafeClient> = Object(client)
   if ('beginDistributed' in either && isOldBun())
     throw configInvalid(
@@ -221,15 +228,8 @@ function askAny(client: PostgresClient, option: string): Ask {
       'is a Bun.SQL that may run a statement in somebody else’s transaction. Take Bun 1.4.5 or later, or "pg".',
     )
   // First: Neon's client has an `unsafe` too, which sends nothing.
-  if (typeof either.query === 'function')
-    return async (text, values) => {
-      const answer = await (client as QueryClient).query(text, values)
-      // From the store's own client it may be a swallowed failure, and is asked again.
-      if (!answer && option === 'within') throw noRows()
-      return rowsIn(answer)
-    }
-  if (typeof either.unsafe === 'function')
-    return async (text, values) => (await (client as UnsafeClient).unsafe(text, values)) as readonly Answer[]
+  if (typeof either.query === 'function') return (text, values) => (client as QueryClient).query(text, values)
+  if (typeof either.unsafe === 'function') return (text, values) => (client as UnsafeClient).unsafe(text, values)
   const known =
     option === 'within'
       ? 'a transaction of "pg", "postgres" or PGlite'
@@ -237,8 +237,8 @@ function askAny(client: PostgresClient, option: string): Ask {
   throw configInvalid(option, `must be ${known}, or an object whose query(text, values) resolves to the rows.`)
 }
 
-function rowsIn(answer: Awaited<ReturnType<QueryClient['query']>>): readonly Answer[] {
-  const rows = 'rows' in answer ? answer.rows : answer
+function rowsIn(reply: Reply): readonly Answer[] {
+  const rows = 'rows' in reply ? reply.rows : reply
   if (!Array.isArray(rows[0])) return rows as readonly Answer[]
   throw noRows()
 }

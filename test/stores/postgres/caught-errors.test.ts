@@ -28,7 +28,7 @@ async function setUp() {
     return line.isSlow ? delay(20_000, answer, { ref: false }) : answer
   }
   const store = postgresStore({ client: { query }, table, requestTimeoutMs: 60_000 })
-  return { pool, within, line, options: { store, operation: 'pay' } }
+  return { pool, table, within, line, options: { store, operation: 'pay' } }
 }
 
 describe.skipIf(serverMissing('postgres'))('a function that catches the failure of its transaction, and says so', () => {
@@ -81,6 +81,17 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
     )
     await expect(call).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'query' })
     expect(await withIdempotency({ ...options, key: 'p1' }, () => 'mended')).toBe('mended')
+  })
+
+  test.each([{}, { unsafe: vi.fn() }])('the store’s own query that swallows a failure is asked again: %o', async (more) => {
+    const { pool, table } = await setUp()
+    const query = vi.fn((text: string, values: unknown[]) => pool.query(text, values))
+    const options = { store: postgresStore({ client: { query, ...more }, table }), operation: 'pay', key: 'p1' }
+    await withIdempotency(options, () => {
+      query.mockResolvedValueOnce(undefined as never)
+      return 'paid'
+    })
+    expect(await withIdempotency(options, () => 'again')).toBe('paid')
   })
 
   const isBalanced = (text: unknown): boolean => /^SELECT(?!.* FOR )/s.test(String(text))
