@@ -325,32 +325,47 @@ test('it asks for the flush that reaches the medium: on macOS, fsync leaves the 
 })
 
 // Needs prlimit(1).
-test.runIf(process.platform === 'linux')(
-  'V1 a log that has filled its room beside a reader takes results again when that has gone',
-  () => {
+describe.runIf(process.platform === 'linux')('with 200 KB for each file', () => {
+  /** What the program prints. Its monotonic clock stands still, so a rest of the checkpoints would never end. */
+  function printed(body: string): string {
     const program = `
     import { DatabaseSync } from 'node:sqlite'
     import { withIdempotency, withLock } from 'alonce'
-    import { sqliteStore } from 'alonce/sqlite'
+    import { rowStore } from './lib/stores/rows/row-store.ts'
+    import { FileRows } from './lib/stores/sqlite-rows.ts'
     const path = process.argv[1]
-    const options = { store: sqliteStore({ path }), key: 'k', onEvent() {} }
-    const pay = (charge) => withIdempotency({ ...options, operation: 'pay' }, charge)
-    await pay(async () => {
+    const options = { store: rowStore(new FileRows(new DatabaseSync(path), { wall: Date.now, monotonic: () => 0 })), onEvent() {} }
+    const pay = (key, charge) => withIdempotency({ ...options, key, operation: 'pay' }, charge).catch((error) => error.code)
+    ${body}
+    process.exit()`
+    const path = join(mkdtempSync(join(folder, 'full-')), 'alonce.db')
+    const node = [process.execPath, '--conditions=@alonce/source', '--input-type=module', '-e', program, path]
+    return spawnSync('prlimit', ['--fsize=200000', ...node], { encoding: 'utf8' }).stdout
+  }
+
+  test('V1 a log that has filled its room beside a reader takes results again when that has gone', () => {
+    const body = `
+    await pay('k', async () => {
       const reader = new DatabaseSync(path)
       reader.exec('BEGIN; SELECT * FROM alonce')
       let refusal
       for (let key = 0; key < 100 && !refusal; key++) refusal = await withLock({ ...options, key }, () => {}).catch((error) => error)
       reader.close()
-      return refusal.code
+      return 'paid after ' + refusal.code
     })
-    console.log(await pay(() => 'again'))
-    process.exit()`
-    const node = [process.execPath, '--conditions=@alonce/source', '--input-type=module', '-e', program, join(folder, 'full.db')]
-    expect(spawnSync('prlimit', ['--fsize=200000', ...node], { encoding: 'utf8' })).toMatchObject({
-      stdout: 'STORE_UNAVAILABLE\n',
-    })
-  },
-)
+    console.log(await pay('k', () => 'again'))`
+    expect(printed(body)).toBe('paid after STORE_UNAVAILABLE\n')
+  })
+
+  test('V1 a log that fills its room again and again loses no result', () => {
+    const body = `
+    for (let key = 0; key < 50; key++) {
+      if ((await pay(key, () => 'paid')) !== 'paid') break
+      console.log(await pay(key, () => 'again'))
+    }`
+    expect(printed(body)).toBe('paid\n'.repeat(50))
+  })
+})
 
 test.each([
   ['fails', 2], // each would stop the process
