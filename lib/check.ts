@@ -235,9 +235,9 @@ const NO_THIS: object = /* @__PURE__ */ new Proxy({}, { get: refuseThis, ownKeys
 export const computed = <A extends readonly unknown[], T>(given: T | ((...args: A) => T), args: A, self?: unknown): T =>
   typeof given === 'function' ? Reflect.apply(given, self ?? NO_THIS, args) : given
 
-/** For entrances that give these options one argument. With a fallback for the second, all callers would be one. */
-export function checkUnary(options: object, names: readonly string[] = ['key', 'keys', 'scope', 'fingerprint']): void {
+/** For entrances that give these options only `count` arguments. With a fallback for one more, all callers would be one. */
+export function checkArity(options: object, count = 1): void {
   for (const [name, given] of Object.entries(options))
-    if (names.includes(name) && typeof given === 'function' && arityOf(given) > 1)
-      throw configInvalid(name, 'gets only the request, event or record here: give it one parameter.')
+    if (['key', 'keys', 'scope', 'fingerprint'].includes(name) && typeof given === 'function' && arityOf(given) > count)
+      throw configInvalid(name, `has a parameter that gets no value here: give it at most ${count}.`)
 }

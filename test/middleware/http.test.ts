@@ -904,6 +904,13 @@ describe('an odd failure is not taken for done', () => {
     expect(await (await pay(post())).text()).toBe('paid')
   })
 
+  test('H1 one’s own storeWhen gets a status that is a text as a number', async () => {
+    const handler = vi.fn(() => new Response('paid')).mockReturnValueOnce(lazy({ status: { value: '429' } }))
+    const pay = fetchIdempotency(handler, { ...options(), storeWhen: (status) => status !== 429 })
+    await pay(post())
+    expect(await (await pay(post())).text()).toBe('paid')
+  })
+
   test('H1 isFinalStatus reads a text as its number', () => {
     expect(['402', '429', '503'].map((status) => isFinalStatus(status as never))).toEqual([true, false, false])
   })

@@ -1,4 +1,4 @@
-import { arityOf, callable, checkOnce, checkUnary, readable, refuseInstance, wholeNumber } from '../../check.ts'
+import { arityOf, callable, checkArity, checkOnce, readable, refuseInstance, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { printWarning } from '../../events.ts'
 import { type IdempotencyOptions, type Plan, planOf } from '../../idempotency/options.ts'
@@ -54,7 +54,7 @@ const NOT_HERE = ['codec', 'onUnstorable', 'storeWhen']
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */
 export function batchSettings<R>(options: BatchOptions<R>): BatchSettings<R> {
   refuseInstance(options, 'a batch')
-  checkUnary(options)
+  checkArity(options)
   const { concurrency = 10, minRemainingMs = 1000, onRecordFailure, ...rest } = options
   for (const name of NOT_HERE) {
     if (name in rest) throw configInvalid(name, 'is not an option of a batch: the results of records are not kept.')

@@ -1,5 +1,5 @@
 import { METHODS, STATUS_CODES } from 'node:http'
-import { arityOf, checkUnary, computed, readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
+import { checkArity, computed, readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { askHook, unrejected } from '../../events.ts'
 import { type IdempotencyOptions, type Payload, type Plan, planOf } from '../../idempotency/options.ts'
@@ -81,14 +81,13 @@ const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */
 export function httpSettings<Q>(options: HttpIdempotencyOptions<Q>): HttpSettings {
   refuseInstance(options, 'HTTP')
-  checkUnary(options, ['scope'])
+  checkArity({ scope: options.scope })
+  checkArity({ fingerprint: options.fingerprint }, 2)
   if ('key' in options) throw configInvalid('key', 'is the header of the request: use "header" to name another one.')
   // What another library has stored is no response that this one could send again as it sends its own.
   if ('predecessor' in options) throw configInvalid('predecessor', 'is not an option of HTTP: use makeIdempotent meanwhile.')
   const { header, methods, fingerprint, storeWhen, omitHeaders, statuses, documentationUrl, ...rest } = options
   for (const [name, given] of Object.entries({ fingerprint, storeWhen })) synchronous(name, given)
-  if (fingerprint && arityOf(fingerprint) > 2)
-    throw configInvalid('fingerprint', 'gets only the request and its body here: give it two parameters.')
   return {
     plan: planOf<[request: Q]>({ ...rest, key: () => undefined }),
     fingerprint: fingerprint as HttpSettings['fingerprint'],

@@ -1,5 +1,5 @@
 import type { MiddlewareObj, Request } from '@middy/core'
-import { checkCall, checkUnary, computed } from '../../check.ts'
+import { checkArity, checkCall, computed } from '../../check.ts'
 import type { Attempt } from '../../idempotency/attempt.ts'
 import { beginOperation } from '../../idempotency/once.ts'
 import type { Operation } from '../../idempotency/operation.ts'
@@ -52,7 +52,7 @@ export function idempotent<TEvent = unknown>(
   options: IdempotentOptions<TEvent>,
 ): MiddlewareObj<TEvent, unknown, Error, WithOperation> {
   const plan = planOf(options)
-  checkUnary(options)
+  checkArity(options)
   const by = Symbol('idempotent')
 
   async function idempotentMiddlewareBefore(request: MiddyRequest): Promise<void> {
@@ -136,7 +136,7 @@ export function locked<TEvent = unknown>(
 ): MiddlewareObj<TEvent, unknown, Error, With<Lock | undefined>>
 export function locked(options: LockedOptions<unknown>): MiddlewareObj<unknown, unknown, Error, With<Lock>> {
   const settings = lockSettings(options, 'locked')
-  checkUnary(options)
+  checkArity(options)
   const { key } = settings
   const by = Symbol('locked')
 
