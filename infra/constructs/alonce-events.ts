@@ -2,6 +2,7 @@ import { type IMetric, MathExpression, Metric, type MetricOptions, Stats } from 
 import { Duration } from 'aws-cdk-lib/core'
 import { configInvalid } from '../../lib/errors.ts'
 import type { EventName } from '../../lib/events.ts'
+import { dimensionValue } from '../../lib/integrations/dimension.ts'
 
 /** Where `alonce/powertools` writes a function's metrics. The values are those of its `Metrics`, or of its environment. */
 export interface EventSource {
@@ -102,7 +103,8 @@ export class AlonceEvents {
   #once(event: EventName, { operation, ...options }: EventMetricOptions): IMetric {
     if (operation === undefined) return this.#query(`event = '${event}'`, { label: event, ...options })
     if (!OPERATION.test(operation)) throw configInvalid('operation', 'must be the name of an operation, without quotes.')
-    return this.#metric('AlonceEvents', { kind: 'once', event, operation }, { statistic: Stats.SUM, ...options })
+    const dimensions = { kind: 'once', event, operation: dimensionValue(operation) }
+    return this.#metric('AlonceEvents', dimensions, { statistic: Stats.SUM, ...options })
   }
 
   #metric(metricName: string, dimensions: { readonly [name: string]: string }, options: MetricOptions): Metric {

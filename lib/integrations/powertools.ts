@@ -1,5 +1,6 @@
 import { configInvalid } from '../errors.ts'
 import { type AlonceEvent, type EventName, isUnstored, type OnEvent } from '../events.ts'
+import { dimensionValue } from './dimension.ts'
 
 /** What we need of a `Logger` of `@aws-lambda-powertools/logger`. */
 export interface PowertoolsLogger {
@@ -108,6 +109,6 @@ function metricOf(metrics: PowertoolsMetrics, event: AlonceEvent): ReturnType<Po
   const metric = metrics.singleMetric()
   metric.addDimension('kind', event.kind)
   metric.addDimension('event', event.event)
-  if (event.operation !== undefined) metric.addDimension('operation', event.operation)
+  if (event.operation !== undefined) metric.addDimension('operation', dimensionValue(event.operation))
   return metric
 }

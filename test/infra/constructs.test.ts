@@ -252,6 +252,11 @@ describe('metrics', () => {
     expect(config(events.metricEvents('once')).mathExpression?.expression).toBe(`${query} kind = 'once' GROUP BY event`)
   })
 
+  test('a metric escapes its operation as the function does', () => {
+    const { metricStat } = eventsOf().metricReplays({ operation: 'Überweisung 2' }).toMetricConfig()
+    expect(metricStat?.dimensions).toContainEqual({ name: 'operation', value: '\\u00dcberweisung 2' })
+  })
+
   test('alarms run the given actions', () => {
     const { stack, table } = tableWith()
     const services = [{ namespace: 'shop', service: 'payments' }]

@@ -115,6 +115,14 @@ describe('the real Metrics', () => {
     ])
   })
 
+  test.each([
+    ['Überweisung 2', '\\u00dcberweisung 2'],
+    ['💳\n', '\\ud83d\\udcb3\\u000a'],
+  ])('the operation %j is escaped, for CloudWatch takes only ASCII', (operation, escaped) => {
+    powertoolsEvents({ metrics: metrics() })({ event: 'replayed', ...common, operation })
+    expect(emitted()).toMatchObject([{ by: { operation: escaped } }])
+  })
+
   test('an event without a duration is only counted', () => {
     powertoolsEvents({ metrics: metrics() })({ event: 'lost', ...common, reason: 'expired' })
     expect(emitted()).toMatchObject([{ Name: 'AlonceEvents', value: 1 }])
