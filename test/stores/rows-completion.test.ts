@@ -168,7 +168,7 @@ test('I40 such an error at the beginning leaves no hold on what has never run', 
 test.each([0, 35_000])('I26 a step that does not fit into its row does not run again, after an outage of %i ms', async (ms) => {
   const world = new World()
   const rows = new MemoryRows(() => world.now)
-  const maxBodyBytes = 2 * invoice.length + 20_000
+  const maxBodyBytes = 2 * invoice.length + 36_000
   let untilMs = 0
   const swap: Rows['swap'] = (key, version, next) =>
     next.body.length > maxBodyBytes || world.now < untilMs
@@ -196,7 +196,7 @@ test.each([0, 35_000])('I26 a step that does not fit into its row does not run a
   expect(buy).toHaveBeenCalledTimes(3)
 })
 
-test('I26 the largest step that fits leaves room for the note of another, and for the next attempt', async () => {
+test('I26 the largest step that fits leaves room for the notes of all others, and for the next attempt', async () => {
   const world = new World()
   const [rows, maxBodyBytes] = [new MemoryRows(() => world.now), 100_000]
   const swap = vi.spyOn(rows, 'swap')
@@ -207,15 +207,15 @@ test('I26 the largest step that fits leaves room for the note of another, and fo
     const ship = () =>
       withIdempotency({ ...options(store), key: more }, async ({ checkpoint, attempt }) => {
         const text = await checkpoint('invoice', () => invoice.slice(0, fits + more)).catch(() => '')
-        await checkpoint('charge', charge).catch(() => undefined)
+        for (let step = 0; step < 31; step++) await checkpoint(`${step}`.padEnd(128, '付'), charge).catch(() => undefined)
         return attempt === 1 ? Promise.reject(new Error('The mail was not sent')) : text.length
       })
     await expect(world.run(ship())).rejects.toThrow('mail')
     await world.advance(120_000)
     fits = (await world.run(ship())) || fits
-    expect(charge).toHaveBeenCalledOnce()
+    expect(charge).toHaveBeenCalledTimes(31)
   }
-  expect(fits).toBeGreaterThan(80_000)
+  expect(fits).toBeGreaterThan(64_000)
   expect(fits).toBeLessThan(maxBodyBytes)
   expect(Math.max(...swap.mock.calls.map(([, , { body }]) => body.length))).toBeLessThanOrEqual(maxBodyBytes)
 })

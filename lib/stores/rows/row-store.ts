@@ -38,8 +38,8 @@ const MAX_CLOCK_AGE_MS = 60_000
 const MAX_RESULT_BYTES = 6 * 1024 * 1024
 /** What a record may have beside its result: checkpoints, a queue. */
 const MAX_HEAD_BYTES = 64 * 1024
-/** Steps leave so much for what later attempts add to the record, and for the notes of steps that do not fit. */
-const RESERVE_BYTES = 16 * 1024
+/** Steps leave so much for what later attempts add to the record, and for the notes of the other steps: 24 KiB with the longest names. */
+const RESERVE_BYTES = 32 * 1024
 /** One begin or acquire in so many deletes twice as many old rows. Not a later write: after the last, Lambda freezes the process. */
 const PURGE_EVERY = 50
 const PURGE_REST_MS = 30_000
