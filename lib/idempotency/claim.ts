@@ -215,6 +215,7 @@ export class Delivery<R> {
     } catch (thrown) {
       const error = ofStore(thrown)
       this.#failure = error
+      this.#claim.call.limit.noteFailure(error, this.#now())
       if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied !== false) this.#unanswered = error
       throw error
     }

@@ -1,5 +1,5 @@
 import { hasMethod } from '../check.ts'
-import { AlonceError } from '../errors.ts'
+import { AlonceError, isAlonceError } from '../errors.ts'
 import type { ClockReading } from '../records/time.ts'
 import { longest } from '../stores/server-clock.ts'
 import { innermost, isOver, outwards, type Signalling } from './ended.ts'
@@ -39,6 +39,8 @@ const KILL_GRACE_MS = 1000
 /** The last moments of an invocation are for answering: the code is told to stop this much earlier, or a tenth. */
 const ANSWER_MS = 500
 const MIN_REQUEST_MS = 100
+/** The contexts of invocations whose store has failed in their last moments. */
+const inOutage = /* @__PURE__ */ new WeakSet<object>()
 
 /**
  * When a call's time is over: with its invocation, or after `timeoutMs`. Fixed when the call begins, whatever becomes of the context
@@ -48,6 +50,7 @@ export class TimeLimit {
   readonly #from: ClockReading
   readonly #endMs: number
   readonly #stopMs: number
+  #invocation: object = this
 
   private constructor(from: ClockReading, endMs: number, stopMs: number) {
     this.#from = from
@@ -58,7 +61,9 @@ export class TimeLimit {
   /** @throws AlonceError `LEASE_EXPIRED` if it is over, except within an operation */
   static ofInvocation(context: LambdaContext | undefined, at: ClockReading): TimeLimit {
     const ms = remainingMs(context)
-    return new TimeLimit(at, ms, ms - Math.min(ANSWER_MS, ms / 10))
+    const limit = new TimeLimit(at, ms, ms - Math.min(ANSWER_MS, ms / 10))
+    limit.#invocation = context ?? limit
+    return limit
   }
 
   /** The same, and at most `timeoutMs` from `at` on. */
@@ -99,7 +104,7 @@ export class TimeLimit {
 
   /** The time for one request to the store; `undefined`: the store's own bound. */
   requestMs(now: ClockReading): number | undefined {
-    return this.isSet ? Math.max(MIN_REQUEST_MS, this.spareMs(Number.POSITIVE_INFINITY, now)) : undefined
+    return this.isSet ? Math.max(this.#minRequestMs(now), this.spareMs(Number.POSITIVE_INFINITY, now)) : undefined
   }
 
   /**
@@ -109,6 +114,17 @@ export class TimeLimit {
   retryMs(first: ClockReading, now: ClockReading, leastMs: number): number | undefined {
     if (!this.isSet) return undefined
     const leftMs = Math.max(leastMs, this.spareMs(Number.POSITIVE_INFINITY, first)) - (now.monotonic - first.monotonic)
-    return Math.max(MIN_REQUEST_MS, this.spareMs(leftMs, now))
+    return Math.max(this.#minRequestMs(now), this.spareMs(leftMs, now))
+  }
+
+  /** Of a write that ends a step, an operation or a lock. */
+  noteFailure(error: unknown, now: ClockReading): void {
+    if (isAlonceError(error, 'STORE_UNAVAILABLE') && this.leftMs(now) < ANSWER_MS) inOutage.add(this.#invocation)
+  }
+
+  /** Nested calls end one after the other. If each waited in vain, Lambda would time out, and repeat work that is done. */
+  #minRequestMs(now: ClockReading): number {
+    if (this.isOver(now) || !inOutage.has(this.#invocation)) return MIN_REQUEST_MS
+    return Math.min(MIN_REQUEST_MS, Math.ceil(this.leftMs(now) / 3))
   }
 }

@@ -283,6 +283,7 @@ export class LeasedLock implements HeldLock {
       if (!isAlonceError(error) || error.maybeApplied !== false) this.#unansweredSinceMs = firstSentAtMs
       this.#released = undefined
       this.#isLate = true
+      limit.noteFailure(error, readClock(store.runtime.clock))
       noteFailure(this.#request, error, { owner, send: () => this.giveBack(), isOwed: true })
       report(this.#request, 'release-failed', { fence, durationMs, requests: timing.elapsed().requests, ...codeOf(error) })
       throw error

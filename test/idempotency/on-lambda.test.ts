@@ -1,4 +1,4 @@
-import { withIdempotency } from 'alonce'
+import { type AlonceEvent, currentOperation, withIdempotency, withLock } from 'alonce'
 import { expect, test } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
@@ -64,4 +64,48 @@ test.each([
   void withIdempotency({ ...options, leaseMs }, () => new Promise(() => environment.freeze()))
   await world.advance(TIMEOUT_MS - 5000)
   expect(await duplicate()).toBe(meanwhile)
+})
+
+/** A payment of `workMs` within these layers, with three seconds left. From the charge on, each write takes `writeMs`. */
+async function nested(layers: string, workMs: number, writeMs: number) {
+  const world = new World()
+  const runtime = world.client()
+  const rows = new MemoryRows(() => world.now)
+  let delayMs = 0
+  const swap: Rows['swap'] = (...swap) => sleep(runtime.timer, delayMs).then(() => rows.swap(...swap))
+  const store = rowStore(
+    { name: 'rows', load: (key) => sleep(runtime.timer, delayMs).then(() => rows.load(key)), swap },
+    { runtime },
+  )
+  const endMs = world.now + 3000
+  const events: string[] = []
+  const context = { getRemainingTimeInMillis: () => endMs - world.now }
+  async function enter([layer, ...inner]: readonly string[]): Promise<string> {
+    const options = { store, context, key: inner.length, onEvent: ({ event }: AlonceEvent) => void events.push(event) }
+    if (layer === 'once') return withIdempotency({ ...options, operation: 'pay' }, () => enter(inner))
+    if (layer === 'lock') return withLock(options, () => enter(inner))
+    if (layer === 'step') return currentOperation().checkpoint('charge', () => enter(inner))
+    delayMs = writeMs
+    await sleep(runtime.timer, workMs)
+    return 'charged'
+  }
+  const answer = await world.run(enter(layers.split(' ')).catch(({ code }) => code))
+  return { answer, leftMs: endMs - world.now, events }
+}
+
+test.each(['once lock lock once', 'lock once lock once', 'once once once once', 'lock lock lock lock lock'])(
+  'I11 the store falls silent within "%s": the function answers in time, so Lambda repeats nothing',
+  async (layers) => {
+    const { answer, leftMs } = await nested(layers, 300, TIMEOUT_MS)
+    expect(answer).toBe('charged')
+    expect(leftMs).toBeGreaterThan(40)
+  },
+)
+
+test('I11 a slow store that answers is waited for in the last moments too', async () => {
+  expect((await nested('once lock', 2800, 90)).events.slice(-2)).toEqual(['released', 'completed'])
+})
+
+test('I11 in an outage, an operation within a step can use up the time of the step’s own operation', async () => {
+  expect((await nested('once step once', 300, TIMEOUT_MS)).answer).toBe('STORE_UNAVAILABLE')
 })
