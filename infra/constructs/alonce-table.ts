@@ -50,7 +50,7 @@ export class AlonceTable extends AlonceTableAccess {
     this.encryptionKey = props.encryptionKey
     // CDK's classes do not fit CDK's interfaces under `exactOptionalPropertyTypes`, so users get the interface.
     this.table = tableWithKey(this, tableOptions(props), props.encryptionKey) as ITableV2
-    if (props.tableName === undefined) refuseGeneratedName(this.table)
+    if (!props.tableName) refuseGeneratedName(this.table)
   }
 
   /** A table that exists already, in this stack's account and region. */

@@ -312,6 +312,10 @@ test('services of one name in two namespaces each have their alarms, once', () =
   expect(ids.filter((id) => id.startsWith('Lost'))).toEqual(['Lost-pay', 'Lost-pay-Bank'])
 })
 
+test.each(['deletionProtection', 'pointInTimeRecovery', 'removalPolicy'])('%s: null takes no protection away', (name) => {
+  expect(tableWith({ [name]: null }).template()).toEqual(tableWith().template())
+})
+
 test('alarms on a table in another region are refused: they could never fire', () => {
   const stack = new Stack(undefined, 'Here', { env: { account: '123456789012', region: 'eu-central-1' } })
   const tableIn = (region: string) =>
@@ -327,6 +331,12 @@ describe('a grant in another stack never has the table replaced', () => {
     new AlonceTable(stack, 'Alonce', props).grantInspect(roleIn(new Stack(stack.node.root, 'Other', other)))
     return only(template(), 'AWS::DynamoDB::GlobalTable')
   }
+
+  test('nor with the name null, as a context may give it', () => {
+    expect(() => tableAfterGrant({ env: { ...HOME, region: 'us-east-1' } }, { tableName: null as never })).toThrow(
+      'CDK would name it',
+    )
+  })
 
   test('unless its name is left to CDK on purpose', () => {
     const table = tableAfterGrant({ env: { ...HOME, region: 'us-east-1' } }, { tableName: PhysicalName.GENERATE_IF_NEEDED })
