@@ -273,6 +273,16 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     expect(await slow).toEqual(answer)
   })
 
+  test('I48 a gateway has forgotten all connections of pg, and resets each: they are not tried one by one', async () => {
+    const ten = Array.from({ length: 10 }, (_, at) => at + 1)
+    const { sockets, ask } = await servingOnly([...ten, 11])
+    await Promise.all(ten.map(ask))
+    for (const socket of sockets) socket.once('data', () => socket.resetAndDestroy())
+    let failures = 0
+    while (failures < 10 && typeof (await ask()) === 'string') failures++
+    expect(failures).toBeOneOf([1, 2, 3, 4, 5])
+  })
+
   test('I11 the slow login of pg does not outlast a freeze', async () => {
     const { serve, reached, ask } = await servingOnly([])
     const first = ask()

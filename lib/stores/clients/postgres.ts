@@ -12,7 +12,7 @@ import { PgLogins } from './pg-logins.ts'
 /** Few, because each connection costs the server memory, and a request takes a millisecond. */
 const MAX_CONNECTIONS = 10
 
-/** Connections that are not asked after a time-out: the server may only stand still, and refuse new logins afterwards. */
+/** Connections that are not asked after a time-out or a reset: the server may only stand still, and refuse new logins afterwards. */
 const SPARED_CONNECTIONS = 3
 
 /** For `pg`, which has no option for look-ups. It connects to a port and a host, or to the path of a Unix socket. */
@@ -45,10 +45,10 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
   })
   // An idle connection has broken: the pool makes another one.
   pool.on('error', () => undefined)
-  // A firewall or a failover drops all connections at once, and the pool would try them one by one, a time-out each. They are asked, not
+  // A firewall or a failover drops all connections at once, and the pool would try them one by one, a failure each. They are asked, not
   // closed: the request may only have been slow, and a new login may be refused.
-  pool.on('release', (error: Error | undefined) => {
-    if (error?.message !== 'Query read timeout') return
+  pool.on('release', (error: NodeJS.ErrnoException | undefined) => {
+    if (error?.message !== 'Query read timeout' && error?.code !== 'ECONNRESET') return
     for (let idle = pool.idleCount; idle > SPARED_CONNECTIONS; idle--) pool.query('SELECT 1').catch(() => undefined)
   })
   let ended: Promise<void> | undefined
