@@ -20,6 +20,8 @@ export interface Backend {
   list(query: ListQuery): AsyncIterable<ListPage>
   /** Raises all fences above every one that was ever granted, page by page. */
   raiseFences(): AsyncIterable<RaisedFences>
+  /** Tells the operator how far `raiseFences` reaches, where a database can hold several stores. */
+  readonly reach?: string | undefined
   /** Looks for problems, and changes nothing. */
   diagnose(): Promise<readonly Finding[]>
   /** Makes the table, if there is none. Left out where the store needs none, or makes it itself. */

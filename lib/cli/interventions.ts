@@ -233,7 +233,8 @@ async function confirm({ host }: Session, record: string, question: string): Pro
 /** `alonce fences raise`: a table that was restored from a backup has old fences, and would grant them again. */
 export async function raiseFences(session: Session, { yes }: { readonly yes?: boolean | undefined }): Promise<number> {
   const backend = await session.open()
-  const question = `Raise the fences of all records in ${backend.description}, and in its other namespaces? Locks that are held now are lost.`
+  if (backend.reach) session.note(backend.reach)
+  const question = `Raise the fences of all records in ${backend.description}? Locks that are held now are lost.`
   if (!(yes || (await session.confirm(question)))) return STATUS.failed
   let records = 0
   let fence: number | undefined

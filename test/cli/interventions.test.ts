@@ -340,5 +340,5 @@ test.skipIf(dynamodbMissing)('alonce fences raise says so if it finds no record:
   await client.send(new PutItemCommand({ TableName: tableName, Item: foreign }))
   expect((await cli.run('fences', 'raise', '--yes')).err).toContain('No fence was raised')
   await cli.write('lock/job', lockRecord())
-  expect((await cli.run('fences', 'raise', '--yes')).err).not.toContain('No fence was raised')
+  expect((await cli.run('fences', 'raise', '--yes')).err).toBe('alonce: This raises the fences of all namespaces in the table.\n')
 })

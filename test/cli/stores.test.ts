@@ -115,6 +115,16 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     )
   })
 
+  test.skipIf(missing ?? ['raft', 'sqlite'].includes(kind))(
+    'O14 fences raise says that it leaves out other tables and prefixes',
+    async () => {
+      const [{ run }, { store }] = [await opened(), await opened()]
+      await using lock = await acquireLock({ store, key: 'nightly' })
+      expect((await run('fences', 'raise', '--yes')).err).toContain('Run it for each ?table= or ?prefix=')
+      await lock.renew()
+    },
+  )
+
   // On a server of our own, alonce restore raises them.
   test.skipIf(missing ?? kind === 'raft')('fences raise takes held locks away, and the next fences are higher', async () => {
     const { run, store } = await opened()

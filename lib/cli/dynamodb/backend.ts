@@ -26,6 +26,7 @@ export function openDynamoDB(options: ConnectionOptions): Backend {
   const connection = connect(options)
   return {
     store: connection.store,
+    reach: 'This raises the fences of all namespaces in the table.',
     description: `table "${connection.tableName}", namespace "${connection.namespace}"`,
     read: (key) => read(connection, key),
     explained: (work) => withStoreErrors(connection.tableName, work),

@@ -10,11 +10,13 @@ import { createPostgresTable, hasPostgresTable, postgresMigration } from './post
 
 /** Longer than the store's defaults: a user's machine is farther from the database than a server of the application. */
 const BOUNDS = { requestTimeoutMs: 5000, totalTimeoutMs: 15_000 }
+const REACH = 'This raises the fences of one store. Run it for each ?table= or ?prefix=, and each database, that was set back.'
 
 /** @throws AlonceError `CONFIG_INVALID` */
 export async function openRows(address: DatabaseAddress): Promise<Backend> {
   const database = await openDatabase(address, BOUNDS)
-  return { ...rowsBackend({ ...database, diagnose: () => diagnose(database) }), ...tableOf(database) }
+  const reach = database.kind === 'sqlite' ? undefined : REACH
+  return { ...rowsBackend({ ...database, diagnose: () => diagnose(database) }), ...tableOf(database), reach }
 }
 
 /** PostgreSQL's. The others make what they need by themselves. */
