@@ -40,6 +40,7 @@ type WithOperation = Request['context'] & { alonce: { operation: Operation } }
  *
  * What is stored is the response as it is when this middleware's turn comes. Middlewares before it in the chain change the first
  * answer only: for a replay middy skips every `after`. If one of them sets the status or hides fields, use `makeIdempotent`.
+ * One that does a part of the work, as a commit, goes behind this one: before it, its failure would be replayed as a success.
  *
  * @throws AlonceError `CONFIG_INVALID` at once; each request rejects as a function of `makeIdempotent` does
  *

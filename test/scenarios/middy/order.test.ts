@@ -1,5 +1,6 @@
+import { makeIdempotent } from 'alonce'
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { aloneOptions, answering, hosts, type MiddyStage, onceOptions, open, type Payment, payment, throwing } from './stage.ts'
 
 /** Nothing of Alonce is left: the lock is free, and nobody has the operation. */
@@ -31,6 +32,47 @@ const same = <T extends object>(context: T): T => context
 const copied = <T extends object>(context: T): T => ({ ...context })
 
 describe.each(hosts)('the order of middlewares on $name under middy $major', (host) => {
+  test.each([
+    ['behind idempotent()', ['booking']],
+    ['before idempotent()', []],
+    ['around makeIdempotent', []],
+  ] as const)('I32 a middleware %s fails to commit, and the retry leaves %j', async (place, booked) => {
+    const s = await open(host)
+    const pending: string[] = []
+    const rows: string[] = []
+    const commit = vi.fn(async (writes: string[]) => void rows.push(...writes)).mockRejectedValueOnce(new Error('40001'))
+    const transaction = { after: () => commit(pending.splice(0)) }
+    const book = async (_event: Payment) => pending.push('booking')
+    const handler = {
+      'behind idempotent()': s
+        .middy(aloncePlugin())
+        .use(idempotent(s.once))
+        .use(transaction)
+        .handler(book as never),
+      'before idempotent()': s
+        .middy(aloncePlugin())
+        .use(transaction)
+        .use(idempotent(s.once))
+        .handler(book as never),
+      'around makeIdempotent': s.middy(makeIdempotent(book, s.once)).use(transaction),
+    }[place]
+    await expect(s.call(handler, payment('p1'))).rejects.toThrow('40001')
+    await s.call(handler, payment('p1'))
+    expect(rows).toEqual(booked)
+  })
+
+  test('I32 the result of reconcile passes no after of a later middleware', async () => {
+    const s = await open(host)
+    const handler = s
+      .middy(aloncePlugin())
+      .use(idempotent({ ...s.once, onCrash: { reconcile: () => ({ result: 'declined' }) } }))
+      .use({ after: (request) => void Object.assign(request, { response: { statusCode: 402 } }) })
+      .handler(() => Promise.reject(new Error('No answer')))
+    await expect(s.call(handler, payment('p1'))).rejects.toThrow('No answer')
+    await s.world.advance(120_000)
+    expect(await s.call(handler, payment('p1'))).toBe('declined')
+  })
+
   test('I32 an earlier middleware that answers early, or throws, reaches neither lock nor operation', async () => {
     const s = await open(host)
     const refusal = new Error('not authorised')
