@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { IdempotencyConfig, makeIdempotent as powertools } from '@aws-lambda-powertools/idempotency'
 import { DynamoDBPersistenceLayer } from '@aws-lambda-powertools/idempotency/dynamodb'
+import { makeHandlerIdempotent } from '@aws-lambda-powertools/idempotency/middleware'
 import {
   type AttributeValue,
   CreateTableCommand,
@@ -8,6 +9,7 @@ import {
   type KeySchemaElement,
   PutItemCommand,
 } from '@aws-sdk/client-dynamodb'
+import middy from '@middy/core'
 import { type AlonceError, makeIdempotent } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { jmespath } from 'alonce/jmespath'
@@ -95,6 +97,18 @@ describe.skipIf(dynamodbMissing !== undefined)(
     beforeEach(() => {
       vi.stubEnv('AWS_LAMBDA_FUNCTION_NAME', FUNCTION)
       return () => vi.unstubAllEnvs()
+    })
+
+    test('unlike Alonce, it runs again when the after of an earlier middleware has thrown', async () => {
+      const persistenceStore = new DynamoDBPersistenceLayer({ tableName, awsSdkV3Client: client })
+      const book = vi.fn(async (_payment: Payment) => 'booked')
+      const handler = middy(book)
+        .use({ after: vi.fn().mockRejectedValueOnce(new Error('No commit')) })
+        .use(makeHandlerIdempotent({ persistenceStore }))
+      const args = [fresh(), { getRemainingTimeInMillis: () => 60_000 } as Context] as const
+      await expect(handler(...args)).rejects.toThrow('No commit')
+      for (const _retry of [1, 2]) await handler(...args)
+      expect(book).toHaveBeenCalledTimes(2)
     })
 
     test('a batch books what the old function has only charged, if the charge alone has the predecessor', async () => {
