@@ -91,7 +91,7 @@ function founded(session: Session, restored: Restored, settings: ServerSettings)
   session.print(
     { ...restored, data: settings.data },
     `Restored ${restored.records} records as the new cluster ${restored.clusterId.slice(0, 8)}, and raised all fences. Operations that they lack can run again.
-If an old member still runs, stop it for good, and wait for the longest lease. Wait as long if this machine's clock may be behind. Then, with your usual options: alonce serve --data ${settings.data}
+If an old member still runs, stop it for good, and wait for the longest lease. Wait as long if this machine's clock may be behind the old cluster's time, which can be ahead of a right clock. Then, with your usual options: alonce serve --data ${settings.data}
 It grants nothing for its first ${durationText(restored.quietMs)}, because earlier holders may still be at work.
 `,
   )
