@@ -105,7 +105,7 @@ export interface Within {
 
 /** The condition of one of the items that the caller gave to `transact` does not hold. Nothing was written, and the operation goes on. */
 export class TransactionRefusedError extends AlonceError {
-  /** Which of the caller's items, from 0. */
+  /** The first of the caller's items that was refused, from 0. Later ones may have been refused too. */
   readonly index: number
   /** DynamoDB's word for it: `ConditionalCheckFailed`. */
   readonly reason: string

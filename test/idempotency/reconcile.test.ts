@@ -43,6 +43,18 @@ test.each([
   expect(await toldAfter(failure)).toMatchObject({ code: 'OUTCOME_UNCERTAIN', status: 503, statusCode: 503, cause: failure })
 })
 
+test('a look-up in a step keeps its "not found" for the next reconcile', async () => {
+  const { options, later } = setUp(undefined)
+  const find = vi.fn(() => 'charged').mockReturnValueOnce('not found')
+  const found: string[] = []
+  async function reconcile(): Promise<'hold'> {
+    found.push(await currentOperation().checkpoint('look-up', find))
+    return 'hold'
+  }
+  for (const _call of [1, 2, 3]) await later(() => withIdempotency({ ...options, key: 1, onCrash: { reconcile } }, charge))
+  expect(found).toEqual(['not found', 'not found'])
+})
+
 test('an operation around the payment does not store the failure of a look-up for good', async () => {
   const { common, pay, later } = setUp(new Error('connection reset'))
   const checkOut = () => withIdempotency({ ...common, operation: 'check-out', key: 1, onError: 'store' }, pay)

@@ -175,6 +175,22 @@ describe.skipIf(dynamodbMissing)('a fenced write', () => {
     ])
   })
 
+  test('L39 a transaction has that item among its reasons', async () => {
+    const s = await setting()
+    const { old, lock } = await takeover(s)
+    const write = {
+      TableName: s.accounts.TableName,
+      Item: s.accounts.key('alice'),
+      ReturnValuesOnConditionCheckFailure: 'ALL_OLD',
+    } as const
+    await s.send(new PutCommand(lock.fenced(write)))
+    const error = await s
+      .send(new TransactWriteCommand({ TransactItems: [{ Put: old.fenced(write) }] }))
+      .catch((thrown) => thrown)
+    expect(error).not.toHaveProperty('Item')
+    expect(error).toHaveProperty('CancellationReasons.0.Item.fence.N', `${lock.fence}`)
+  })
+
   test('under permits the latest holder fences the others off, and guard() does not', async () => {
     const s = await setting()
     const permit = () => s.world.run(acquireLock({ store: s.actor().store, key: 'pool', limit: 2 }))

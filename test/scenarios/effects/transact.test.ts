@@ -38,6 +38,29 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(a.named('completed')).toMatchObject([{ attempt: 1, requests: 1, durationMs: expect.any(Number) }])
   })
 
+  test('I34 of several refused items, the first is told', async () => {
+    const s = await effectsStage()
+    const items = [s.accounts.open('alice'), ...['bob', 'carol'].map((id) => s.accounts.add(id, 5, 'attribute_exists(pk)'))]
+    const paid = withIdempotency(options(s.actor()), ({ transact }) => transact(items, 'paid'))
+    await expect(s.world.run(paid)).rejects.toMatchObject({ code: 'TRANSACTION_REFUSED', index: 1 })
+  })
+
+  test('I34 an error of reconcile after its transaction reaches one caller only', async () => {
+    const s = await effectsStage()
+    const error = new Error('declined')
+    const reconcile = () =>
+      currentOperation()
+        .transact([s.accounts.open('alice')], 'booked')
+        .then(() => ({ error }))
+    const pay = () =>
+      s.world.run(
+        outcome(withIdempotency({ ...options(s.actor()), onCrash: { reconcile } }, () => Promise.reject(new Error('no answer')))),
+      )
+    await pay()
+    await s.world.advance(LEASE + GRACE)
+    expect([await pay(), await pay()]).toEqual([{ error }, { value: 'booked' }])
+  })
+
   test('I34 an item that has grown too large is no condition that does not hold', async () => {
     const s = await effectsStage()
     const { Update } = s.accounts.add('alice', 5)
