@@ -104,7 +104,7 @@ export class TimeLimit {
 
   /** The time for one request to the store; `undefined`: the store's own bound. */
   requestMs(now: ClockReading): number | undefined {
-    return this.isSet ? Math.max(this.#minRequestMs(now), this.spareMs(Number.POSITIVE_INFINITY, now)) : undefined
+    return this.isSet ? Math.max(this.#minRequestMs(1 / 3, now), this.spareMs(Number.POSITIVE_INFINITY, now)) : undefined
   }
 
   /**
@@ -114,7 +114,7 @@ export class TimeLimit {
   retryMs(first: ClockReading, now: ClockReading, leastMs: number): number | undefined {
     if (!this.isSet) return undefined
     const leftMs = Math.max(leastMs, this.spareMs(Number.POSITIVE_INFINITY, first)) - (now.monotonic - first.monotonic)
-    return Math.max(this.#minRequestMs(now), this.spareMs(leftMs, now))
+    return Math.max(this.#minRequestMs(2 / 3, now), this.spareMs(leftMs, now))
   }
 
   /** Of a write that ends a step, an operation or a lock. */
@@ -122,9 +122,12 @@ export class TimeLimit {
     if (isAlonceError(error, 'STORE_UNAVAILABLE') && this.leftMs(now) < ANSWER_MS) inOutage.add(this.#invocation)
   }
 
-  /** Nested calls end one after the other. If each waited in vain, Lambda would time out, and repeat work that is done. */
-  #minRequestMs(now: ClockReading): number {
+  /**
+   * Nested calls end one after the other. If each waited in vain, Lambda would time out, and repeat work that is done. So in an outage
+   * each gets a `share` of the rest: a result more than a release, for a lock ends by itself.
+   */
+  #minRequestMs(share: number, now: ClockReading): number {
     if (this.isOver(now) || !inOutage.has(this.#invocation)) return MIN_REQUEST_MS
-    return Math.min(MIN_REQUEST_MS, Math.ceil(this.leftMs(now) / 3))
+    return Math.min(MIN_REQUEST_MS, Math.ceil(this.leftMs(now) * share))
   }
 }

@@ -66,11 +66,12 @@ test.each([
   expect(await duplicate()).toBe(meanwhile)
 })
 
-/** A payment of `workMs` within these layers, with three seconds left. From the charge on, each write takes `writeMs`. */
-async function nested(layers: string, workMs: number, writeMs: number) {
+/** A payment of `workMs` within these layers, with three seconds left. From the charge on, a write takes `writeMs`, the outermost `lastMs`. */
+async function nested(layers: string, workMs: number, [writeMs = 0, lastMs = writeMs]: readonly number[]) {
   const world = new World()
   const runtime = world.client()
   const rows = new MemoryRows(() => world.now)
+  const all = layers.split(' ')
   let delayMs = 0
   const swap: Rows['swap'] = (...swap) => sleep(runtime.timer, delayMs).then(() => rows.swap(...swap))
   const store = rowStore(
@@ -82,30 +83,38 @@ async function nested(layers: string, workMs: number, writeMs: number) {
   const context = { getRemainingTimeInMillis: () => endMs - world.now }
   async function enter([layer, ...inner]: readonly string[]): Promise<string> {
     const options = { store, context, key: inner.length, onEvent: ({ event }: AlonceEvent) => void events.push(event) }
-    if (layer === 'once') return withIdempotency({ ...options, operation: 'pay' }, () => enter(inner))
-    if (layer === 'lock') return withLock(options, () => enter(inner))
-    if (layer === 'step') return currentOperation().checkpoint('charge', () => enter(inner))
+    const within = () =>
+      enter(inner).finally(() => {
+        if (inner.length === all.length - 1) delayMs = lastMs
+      })
+    if (layer === 'once') return withIdempotency({ ...options, operation: 'pay' }, within)
+    if (layer === 'lock') return withLock(options, within)
+    if (layer === 'step') return currentOperation().checkpoint('charge', within)
     delayMs = writeMs
     await sleep(runtime.timer, workMs)
     return 'charged'
   }
-  const answer = await world.run(enter(layers.split(' ')).catch(({ code }) => code))
+  const answer = await world.run(enter(all).catch(({ code }) => code))
   return { answer, leftMs: endMs - world.now, events }
 }
 
 test.each(['once lock lock once', 'lock once lock once', 'once once once once', 'lock lock lock lock lock'])(
   'I11 the store falls silent within "%s": the function answers in time, so Lambda repeats nothing',
   async (layers) => {
-    const { answer, leftMs } = await nested(layers, 300, TIMEOUT_MS)
+    const { answer, leftMs } = await nested(layers, 300, [TIMEOUT_MS])
     expect(answer).toBe('charged')
-    expect(leftMs).toBeGreaterThan(40)
+    expect(leftMs).toBeGreaterThan(10)
   },
 )
 
 test('I11 a slow store that answers is waited for in the last moments too', async () => {
-  expect((await nested('once lock', 2800, 90)).events.slice(-2)).toEqual(['released', 'completed'])
+  expect((await nested('once lock', 2800, [90])).events.slice(-2)).toEqual(['released', 'completed'])
+})
+
+test('I11 the outermost result has time for a new connection after the inner writes have failed', async () => {
+  expect((await nested('once lock once', 300, [TIMEOUT_MS, 90])).events.at(-1)).toBe('completed')
 })
 
 test('I11 in an outage, an operation within a step can use up the time of the step’s own operation', async () => {
-  expect((await nested('once step once', 300, TIMEOUT_MS)).answer).toBe('STORE_UNAVAILABLE')
+  expect((await nested('once step once', 300, [TIMEOUT_MS])).answer).toBe('STORE_UNAVAILABLE')
 })
