@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from 'commander'
+import { escapeUnits } from '../records/escape.ts'
 
 export type Color = 'red' | 'green' | 'yellow' | 'dim' | 'bold'
 export type Paint = (text: string, color: Color | undefined) => string
@@ -93,10 +94,8 @@ const UNPRINTABLE =
 const WIDE =
   /\p{Emoji_Presentation}|[\u1100-\u115f\u2e80-\u303e\u3041-\ua4cf\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe4f\uff00-\uff60]/u
 
-const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
-
 /** Writes unprintable characters as `\u001b`. */
-export const printable = (text: string): string => text.replace(UNPRINTABLE, escaped)
+export const printable = (text: string): string => escapeUnits(text, UNPRINTABLE)
 
 /** JSON in one line, with unprintable characters escaped. */
 export const jsonLine = (value: unknown): string => printable(JSON.stringify(value))

@@ -1,5 +1,6 @@
 import { isUint8Array } from 'node:util/types'
 import { AlonceError, isAlonceError } from '../../errors.ts'
+import { escapeUnits } from '../../records/escape.ts'
 import { type AlonceRecord, type RecordKey, SCHEMA, type StoredResult } from '../../records/record.ts'
 import type { Row } from './rows.ts'
 
@@ -11,13 +12,12 @@ export function rowOf(record: AlonceRecord): Row {
     version,
     purgeAtMs: purgeAtMs === undefined ? undefined : Math.ceil(purgeAtMs),
     // Overwritten, not left out: a copy of a whole object is several times faster than one of its rest.
-    body: JSON.stringify({ ...record, version: undefined, result, schema: SCHEMA }).replace(BEYOND_ASCII, escaped),
+    body: escapeUnits(JSON.stringify({ ...record, version: undefined, result, schema: SCHEMA }), BEYOND_ASCII),
   }
 }
 
 /** A database in LATIN1 would refuse a checkpoint with "€" in it, after its step has run. */
 const BEYOND_ASCII = /[\u0080-\uffff]/g
-const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 
 /** @throws AlonceError `STORE_SCHEMA`, `RECORD_UNREADABLE` */
 export function recordOf(row: Row | undefined, key: RecordKey): AlonceRecord | undefined {
