@@ -47,6 +47,12 @@ export interface ItemRefused {
   readonly index: number
   /** DynamoDB's word for it: `ConditionalCheckFailed`, `ValidationError`, … */
   readonly reason: string
+  readonly found?: Attributes | undefined
+}
+
+/** An item as DynamoDB sends it: `{ fence: { N: '7' } }`. */
+interface Attributes {
+  readonly [name: string]: { readonly N?: string; readonly S?: string; readonly BOOL?: boolean }
 }
 
 export type Transacted = { readonly outcome: 'completed' } | Lost | Uncertain | ItemRefused
@@ -109,12 +115,22 @@ export class TransactionRefusedError extends AlonceError {
   readonly index: number
   /** DynamoDB's word for it: `ConditionalCheckFailed`. */
   readonly reason: string
+  readonly #found: Attributes | undefined
 
-  constructor({ index, reason }: ItemRefused, key: RecordKey) {
+  constructor({ index, reason, found }: ItemRefused, key: RecordKey) {
     const message = `Item ${index} of the transaction was refused (${reason}), so nothing was written. Try otherwise, or fail.`
     super('TRANSACTION_REFUSED', message, { key })
     this.index = index
     this.reason = reason
+    this.#found = found
+  }
+
+  /**
+   * What the table holds in that item's place, if it has asked with `ReturnValuesOnConditionCheckFailure: 'ALL_OLD'`. Named as in the
+   * SDK's errors. A getter, so that it stays out of logs.
+   */
+  get Item(): Attributes | undefined {
+    return this.#found
   }
 }
 

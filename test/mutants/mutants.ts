@@ -250,8 +250,8 @@ const bugs = {
     },
     {
       name: 'a refused item is reported under the wrong index',
-      find: 'by: { index: index - 1, reason }',
-      replace: 'by: { index, reason }',
+      find: 'index: index - 1,',
+      replace: 'index,',
     },
   ],
   'stores/dynamodb/execute.ts': [

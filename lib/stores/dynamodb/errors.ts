@@ -1,6 +1,7 @@
 import type { AttributeValue, CancellationReason } from '@aws-sdk/client-dynamodb'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import { wasConnected } from '../call.ts'
+import type { ItemRefused } from '../transaction.ts'
 
 /** What a failed request means. */
 export type Verdict =
@@ -17,10 +18,7 @@ export type Verdict =
   | { readonly kind: 'fatal'; readonly error: AlonceError }
 
 /** An item of the caller's, by its place after our own, and DynamoDB's reason. */
-export interface RefusedItem {
-  readonly index: number
-  readonly reason: string
-}
+export type RefusedItem = Omit<ItemRefused, 'outcome'>
 
 /** Nothing was written, and a later request may succeed. The SDK does not retry the conflicts of plain writes. */
 const BUSY: ReadonlySet<string> = new Set([
@@ -95,7 +93,7 @@ function judgeCancelled(reasons: readonly CancellationReason[]): Verdict {
   const index = reasons.findIndex(({ Code = 'None' }) => Code !== 'None')
   const reason = reasons[index]?.Code
   if (!reason || BUSY_REASONS.has(reason)) return { kind: 'again', sent: false }
-  if (index > 0) return { kind: 'refused', item: undefined, by: { index: index - 1, reason } }
+  if (index > 0) return { kind: 'refused', item: undefined, by: { index: index - 1, reason, found: reasons[index]?.Item } }
   const message = `DynamoDB refused our own item of the transaction (${reason}). Please report it.`
   return { kind: 'fatal', error: new AlonceError('RECORD_UNREADABLE', message) }
 }

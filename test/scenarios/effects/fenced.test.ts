@@ -1,3 +1,4 @@
+import { inspect } from 'node:util'
 import {
   BatchWriteCommand,
   DeleteCommand,
@@ -189,6 +190,20 @@ describe.skipIf(dynamodbMissing)('a fenced write', () => {
       .catch((thrown) => thrown)
     expect(error).not.toHaveProperty('Item')
     expect(error).toHaveProperty('CancellationReasons.0.Item.fence.N', `${lock.fence}`)
+  })
+
+  test.each(['ALL_OLD', 'NONE'] as const)('L39 transact gives that item if it is asked to, but to no log: %s', async (asked) => {
+    const s = await setting()
+    const { old, lock } = await takeover(s)
+    const write = { TableName: s.accounts.TableName, Item: s.accounts.key('alice'), ReturnValuesOnConditionCheckFailure: asked }
+    await s.send(new PutCommand(lock.fenced(write)))
+    const booked = withIdempotency({ store: s.actor().store, operation: 'book', key: 1 }, ({ transact }) =>
+      transact([s.accounts.open('bob'), { Put: old.fenced(write) }], 'booked'),
+    )
+    const error = await s.world.run(booked.catch((thrown) => thrown))
+    expect(error).toMatchObject({ code: 'TRANSACTION_REFUSED', index: 1 })
+    expect(error.Item?.fence.N).toBe(asked === 'ALL_OLD' ? `${lock.fence}` : undefined)
+    expect(inspect(error, { showHidden: true }) + JSON.stringify(error)).not.toContain('alice')
   })
 
   test('under permits the latest holder fences the others off, and guard() does not', async () => {
