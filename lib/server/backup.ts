@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { AlonceError } from '../errors.ts'
 import type { GroupRecord } from '../raft/group/record.ts'
+import { systemClock } from '../runtime.ts'
 import { failureError } from '../stores/raft/refusals.ts'
 import type { Member } from './service.ts'
 
@@ -13,6 +14,8 @@ export interface BackupHead {
   readonly clusterId: string
   readonly index: number
   readonly timeMs: number
+  /** By how much the cluster's time was ahead of its machine's clock. `recover` can't know it. */
+  readonly aheadMs?: number
   /** Of the rules that have written the records. */
   readonly version: number
   readonly records: number
@@ -43,7 +46,8 @@ function pointInTime({ node, machine }: Member): Promise<{ head: BackupHead; pie
   return new Promise((resolve, reject) =>
     node.read((read) => {
       if (read.outcome !== 'ready') return reject(failureError('The server', { outcome: 'not-leader' }, false))
-      const head = { clusterId: node.group.clusterId, index: read.index, timeMs: machine.timeMs }
+      const aheadMs = Math.max(0, Math.ceil((read.time?.latest ?? machine.timeMs) - systemClock.wall()))
+      const head = { clusterId: node.group.clusterId, index: read.index, timeMs: machine.timeMs, aheadMs }
       resolve({ head: { ...head, version: node.version, records: machine.size }, pieces: machine.snapshot() })
     }),
   )

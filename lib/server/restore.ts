@@ -22,14 +22,14 @@ const LEAP = 2 ** 32
 
 /** Founds a new cluster in an empty folder, with the records of a backup. @throws AlonceError */
 export async function restoreBackup(path: string, settings: ServerSettings): Promise<Restored> {
-  const { index, timeMs, version, clusterId: restoredFrom } = await checkBackup(path)
+  const { index, timeMs, aheadMs = 0, version, clusterId: restoredFrom } = await checkBackup(path)
   if (version > nodeSettings({}).version)
     throw new AlonceError('STORE_SCHEMA', `${path} was written by a newer release. Restore it with that one.`)
   const machine = new RecordMachine()
   await machine.restore(stateIn(path))
   const wallMs = systemClock.wall()
   // Not before the lost cluster's last time: its holders measure their leases by whatever time they are told.
-  const startMs = Math.max(timeMs, wallMs)
+  const startMs = Math.max(timeMs, wallMs + aheadMs)
   const leapMs = startMs - machine.timeMs
   machine.recover({ timeMs: startMs, wallMs })
   const founding = { timeMs: startMs, index: (index + LEAP) as LogIndex, pieces: machine.snapshot(), restoredFrom }

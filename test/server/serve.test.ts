@@ -6,6 +6,7 @@ import { crc32 } from 'node:zlib'
 import { describe, expect, test } from 'vitest'
 import { acquireLock, tryAcquireLock, withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
+import { checkBackup } from '../../lib/server/backup.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
 import { pay } from './cluster.ts'
 import { alonce, killed, newFolder, SECRET, serving } from './running.ts'
@@ -120,4 +121,22 @@ test('backup and restore: results are replayed, nothing is granted at first, and
   const { status, out } = await alonce(['status', '--store', restored.url, '--json'])
   expect(status).toBe(1)
   expect(JSON.parse(out)).toMatchObject({ status: 'recovering', appliedIndex: expect.toSatisfy((index) => index > 2 ** 32) })
+})
+
+test('a cluster whose first clock was ahead is restored at no earlier time than its holders were told', async () => {
+  const old = { data: newFolder(), listen: `127.0.0.1:${await freePort()}` }
+  const [file, data] = [join(newFolder(), 'backup'), newFolder()]
+  const anHourAhead = '--import "data:text/javascript,const { now } = Date; Date.now = () => now() + 3600000"'
+  const first = await serving(old, { NODE_OPTIONS: anHourAhead })
+  await pay(first.store, 'first')
+  await killed(first.running)
+  const { running, url, store } = await serving(old)
+  await pay(store, 'second', 'p2')
+  await alonce(['backup', file, '--store', url])
+  await pay(store, 'third', 'p3')
+  const toldMs = store.now().earliest
+  expect(toldMs).toBeGreaterThan(Date.now())
+  await killed(running)
+  const { leapMs } = JSON.parse((await alonce(['restore', file, '--data', data, '--json'])).out)
+  expect((await checkBackup(file)).timeMs + leapMs).toBeGreaterThanOrEqual(toldMs)
 })
