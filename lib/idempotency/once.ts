@@ -131,7 +131,7 @@ function identify(plan: Plan, { args, context: given }: CallInput): Call | undef
     const fingerprint = plan.fingerprint && fingerprintOf(plan.fingerprint(args), plan.fingerprintVersion)
     const label = plan.label?.(args) ?? (typeof context?.awsRequestId === 'string' ? labelText(context.awsRequestId) : undefined)
     const traceparent = plan.traceparent?.()
-    const limit = TimeLimit.ofInvocation(context, startedAt)
+    const limit = TimeLimit.ofInvocation(context, plan.store.runtime.clock, startedAt)
     return {
       plan,
       key,

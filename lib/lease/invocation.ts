@@ -1,7 +1,8 @@
 import { hasMethod } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import type { ClockReading } from '../records/time.ts'
-import { longest } from '../stores/server-clock.ts'
+import type { Clock } from '../runtime.ts'
+import { longest, readClock } from '../stores/server-clock.ts'
 import { innermost, isOver, outwards, type Signalling } from './ended.ts'
 
 /** What we need of Lambda's context; it is recognised among a wrapped function's arguments by its one method. */
@@ -39,8 +40,8 @@ const KILL_GRACE_MS = 1000
 /** The last moments of an invocation are for answering: the code is told to stop this much earlier, or a tenth. */
 const ANSWER_MS = 500
 const MIN_REQUEST_MS = 100
-/** The contexts of invocations whose store has failed in their last moments. */
-const inOutage = /* @__PURE__ */ new WeakSet<object>()
+/** When a store has last failed, by the clock of its process. Any store: they share the network, and the invocation's time. */
+const failures = /* @__PURE__ */ new WeakMap<object, ClockReading>()
 
 /**
  * When a call's time is over: with its invocation, or after `timeoutMs`. Fixed when the call begins, whatever becomes of the context
@@ -50,7 +51,7 @@ export class TimeLimit {
   readonly #from: ClockReading
   readonly #endMs: number
   readonly #stopMs: number
-  #invocation: object = this
+  #clock: object = this
 
   private constructor(from: ClockReading, endMs: number, stopMs: number) {
     this.#from = from
@@ -59,10 +60,10 @@ export class TimeLimit {
   }
 
   /** @throws AlonceError `LEASE_EXPIRED` if it is over, except within an operation */
-  static ofInvocation(context: LambdaContext | undefined, at: ClockReading): TimeLimit {
+  static ofInvocation(context: LambdaContext | undefined, clock: Clock, at: ClockReading = readClock(clock)): TimeLimit {
     const ms = remainingMs(context)
     const limit = new TimeLimit(at, ms, ms - Math.min(ANSWER_MS, ms / 10))
-    limit.#invocation = context ?? limit
+    limit.#clock = clock
     return limit
   }
 
@@ -119,7 +120,7 @@ export class TimeLimit {
 
   /** Of a write that ends a step, an operation or a lock. */
   noteFailure(error: unknown, now: ClockReading): void {
-    if (isAlonceError(error, 'STORE_UNAVAILABLE') && this.leftMs(now) < ANSWER_MS) inOutage.add(this.#invocation)
+    if (isAlonceError(error, 'STORE_UNAVAILABLE')) failures.set(this.#clock, now)
   }
 
   /**
@@ -127,7 +128,8 @@ export class TimeLimit {
    * each gets a `share` of the rest: a result more than a release, for a lock ends by itself.
    */
   #minRequestMs(share: number, now: ClockReading): number {
-    if (this.isOver(now) || !inOutage.has(this.#invocation)) return MIN_REQUEST_MS
+    const failedAt = failures.get(this.#clock)
+    if (!failedAt || this.leftMs(failedAt) >= ANSWER_MS || this.isOver(now)) return MIN_REQUEST_MS
     return Math.min(MIN_REQUEST_MS, Math.ceil(this.leftMs(now) * share))
   }
 }

@@ -3,7 +3,6 @@ import { type AlonceEvent, emit, type LockEventName, unrejected } from '../event
 import { isInOperation, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
 import { type KeyPart, lockKey, lockName } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
-import { readClock } from '../stores/server-clock.ts'
 import type { LockSettings } from './options.ts'
 
 /** One call for one lock: its identity is fixed here, before anything is sent. */
@@ -28,7 +27,7 @@ export function lockRequests<A extends readonly unknown[]>(
   context: LambdaContext | undefined,
 ): readonly [LockRequest, ...LockRequest[]] {
   unrejected(key)
-  const limit = TimeLimit.ofInvocation(context, readClock(settings.store.runtime.clock))
+  const limit = TimeLimit.ofInvocation(context, settings.store.runtime.clock)
   const sharesLimit = limit.isSet && isInOperation(context)
   const requestId = typeof context?.awsRequestId === 'string' ? context.awsRequestId.slice(0, MAX_REQUEST_ID) : undefined
   const { several, label = requestId, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent } = settings

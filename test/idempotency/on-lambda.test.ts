@@ -1,8 +1,10 @@
 import { type AlonceEvent, currentOperation, withIdempotency, withLock } from 'alonce'
+import { idempotentBatch } from 'alonce/batch'
 import { expect, test } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
+import { message } from '../scenarios/batch/stage.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
@@ -74,10 +76,9 @@ async function nested(layers: string, workMs: number, [writeMs = 0, lastMs = wri
   const all = layers.split(' ')
   let delayMs = 0
   const swap: Rows['swap'] = (...swap) => sleep(runtime.timer, delayMs).then(() => rows.swap(...swap))
-  const store = rowStore(
-    { name: 'rows', load: (key) => sleep(runtime.timer, delayMs).then(() => rows.load(key)), swap },
-    { runtime },
-  )
+  const load: Rows['load'] = (key) => sleep(runtime.timer, delayMs).then(() => rows.load(key))
+  const newStore = () => rowStore({ name: 'rows', load, swap }, { runtime })
+  const store = newStore()
   const endMs = world.now + 3000
   const events: string[] = []
   const context = { getRemainingTimeInMillis: () => endMs - world.now }
@@ -89,6 +90,7 @@ async function nested(layers: string, workMs: number, [writeMs = 0, lastMs = wri
       })
     if (layer === 'once') return withIdempotency({ ...options, operation: 'pay' }, within)
     if (layer === 'lock') return withLock(options, within)
+    if (layer === 'copy') return withLock({ ...options, store: newStore(), context: { ...context } }, within)
     if (layer === 'step') return currentOperation().checkpoint('charge', within)
     delayMs = writeMs
     await sleep(runtime.timer, workMs)
@@ -98,14 +100,17 @@ async function nested(layers: string, workMs: number, [writeMs = 0, lastMs = wri
   return { answer, leftMs: endMs - world.now, events }
 }
 
-test.each(['once lock lock once', 'lock once lock once', 'once once once once', 'lock lock lock lock lock'])(
-  'I11 the store falls silent within "%s": the function answers in time, so Lambda repeats nothing',
-  async (layers) => {
-    const { answer, leftMs } = await nested(layers, 300, [TIMEOUT_MS])
-    expect(answer).toBe('charged')
-    expect(leftMs).toBeGreaterThan(10)
-  },
-)
+test.each([
+  'once lock lock once',
+  'lock once lock once',
+  'once once once once',
+  'lock lock lock lock lock',
+  'copy copy copy copy copy',
+])('I11 the store falls silent within "%s": the function answers in time, so Lambda repeats nothing', async (layers) => {
+  const { answer, leftMs } = await nested(layers, 300, [TIMEOUT_MS])
+  expect(answer).toBe('charged')
+  expect(leftMs).toBeGreaterThan(10)
+})
 
 test('I11 a slow store that answers is waited for in the last moments too', async () => {
   expect((await nested('once lock', 2800, [90])).events.slice(-2)).toEqual(['released', 'completed'])
@@ -117,4 +122,29 @@ test('I11 the outermost result has time for a new connection after the inner wri
 
 test('I11 in an outage, an operation within a step can use up the time of the step’s own operation', async () => {
   expect((await nested('once step once', 300, [TIMEOUT_MS])).answer).toBe('STORE_UNAVAILABLE')
+})
+
+test.each([
+  [{}, { started: 30, finished: 20 }],
+  [{ minRemainingMs: 4000 }, { started: 20, finished: 20 }],
+  [{ concurrency: 30 }, { started: 30, finished: 30 }],
+])('I31 thirty messages of four seconds in an invocation of ten, with %o: %o', async (options, atTimeout) => {
+  const world = new World()
+  const runtime = world.client()
+  const store = rowStore(new MemoryRows(() => world.now), { runtime })
+  const counts = { started: 0, finished: 0 }
+  async function charge(): Promise<void> {
+    counts.started++
+    await sleep(runtime.timer, 4000)
+    counts.finished++
+  }
+  const quiet = { onEvent: () => undefined, onRecordFailure: () => undefined }
+  const consume = idempotentBatch(charge, { ...options, ...quiet, store, operation: 'pay', key: ({ messageId }) => messageId })
+  const endMs = world.now + 10_000
+  void consume(
+    { Records: Array.from({ length: 30 }, (_, id) => message(`${id}`)) },
+    { getRemainingTimeInMillis: () => endMs - world.now },
+  )
+  await world.advance(10_000)
+  expect(counts).toEqual(atTimeout)
 })

@@ -99,6 +99,15 @@ describe.skipIf(dynamodbMissing !== undefined)(
       return () => vi.unstubAllEnvs()
     })
 
+    test('unlike Alonce, it runs with the context of a durable function', async () => {
+      const persistenceStore = new DynamoDBPersistenceLayer({ tableName, awsSdkV3Client: client })
+      const context = { step: vi.fn(), runInChildContext: vi.fn(), lambdaContext: { getRemainingTimeInMillis: () => 60_000 } }
+      const book = async (_payment: Payment, _context: object) => 'booked'
+      expect(await powertools(book, { persistenceStore })(fresh(), context)).toBe('booked')
+      const ours = makeIdempotent(book, { store: memoryStore(), operation: 'book', key: ({ id }) => id })
+      await expect(ours(fresh(), context)).rejects.toThrow('is a durable function')
+    })
+
     test('unlike Alonce, it runs again when the after of an earlier middleware has thrown', async () => {
       const persistenceStore = new DynamoDBPersistenceLayer({ tableName, awsSdkV3Client: client })
       const book = vi.fn(async (_payment: Payment) => 'booked')

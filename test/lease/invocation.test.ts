@@ -9,7 +9,7 @@ function setUp(lambda: LambdaContext | undefined) {
   const world = new World()
   const client = world.client()
   const now = () => readClock(client.clock)
-  return { world, client, now, limit: TimeLimit.ofInvocation(lambda, now()) }
+  return { world, client, now, limit: TimeLimit.ofInvocation(lambda, client.clock) }
 }
 
 test('Lambda’s context is recognised among the arguments, wherever it stands', () => {

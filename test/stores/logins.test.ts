@@ -7,7 +7,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Duplex } from 'node:stream'
 import { getCACertificates, setDefaultCACertificates, TLSSocket } from 'node:tls'
+import { postgresStore, postgresTable } from 'alonce/postgres'
+import { Pool } from 'pg'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { lockKey } from '../../lib/records/key.ts'
 import { systemClock } from '../../lib/runtime.ts'
 import { notInstalled } from '../../lib/stores/clients/connected.ts'
 import { withPg, withPostgres } from '../../lib/stores/clients/postgres.ts'
@@ -281,6 +284,31 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     let failures = 0
     while (failures < 10 && typeof (await ask()) === 'string') failures++
     expect(failures).toBeOneOf([1, 2, 3, 4, 5])
+  })
+
+  test.each([
+    [5, 'read'],
+    [6, 'STORE_UNAVAILABLE'],
+  ])('I48 in a pool of the user’s, %i such connections make a call end with: %s', async (max, outcome) => {
+    const sockets: Socket[] = []
+    const url = await serving((near, first) => {
+      const far = connect(Number(new URL(serverUrl('postgres')).port), '127.0.0.1').on('error', () => undefined)
+      sockets.push(near.on('close', () => far.destroy()))
+      far.write(first)
+      near.pipe(far).pipe(near)
+    })
+    const client = new Pool({ connectionString: `${url}`, max, idleTimeoutMillis: 0 })
+    onTestFinished(() => client.end())
+    const store = postgresStore({ client, table: `resets_${max}`, requestTimeoutMs: 30_000, totalTimeoutMs: 60_000 })
+    await client.query(postgresTable(`resets_${max}`))
+    await Promise.all(Array.from({ length: max }, () => client.query('SELECT 1')))
+    for (const socket of sockets) socket.once('data', () => socket.resetAndDestroy())
+    const read = () =>
+      store.read(lockKey('nightly')).then(
+        () => 'read',
+        ({ code }) => code,
+      )
+    expect([await read(), await read()]).toEqual([outcome, 'read'])
   })
 
   test('I11 the slow login of pg does not outlast a freeze', async () => {

@@ -49,7 +49,7 @@ export async function runBatch<R, C extends LambdaContext>(
   checkCall(event, context)
   const { plan, concurrency, minRemainingMs } = batch.settings
   const { clock } = plan.store.runtime
-  const limit = TimeLimit.ofInvocation(findContext([context]), readClock(clock))
+  const limit = TimeLimit.ofInvocation(findContext([context]), clock)
   const leftMs = (): number => limit.workLeftMs(readClock(clock))
   const mayStart = (): boolean => leftMs() > minRemainingMs
   // Before any handler runs, which may change its record.
