@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { gzipSync } from 'node:zlib'
 import { Redis } from 'ioredis'
 import pg from 'pg'
 import { describe, expect, it, onTestFinished, test } from 'vitest'
@@ -42,12 +43,16 @@ const cutting = swapping((key, version, next) => rows.swap(key, version, { ...ne
 const coarse = new MemoryRows(() => Math.floor(Date.now() / 1000) * 1000)
 const widened = <S extends Seen>(seen: S): S => ({ ...seen, now: { ...seen.now, latest: seen.now.latest + 999 } })
 
-function neverAsZero(): Rows {
+function neverAsZero(statement: 'insert' | 'update'): Rows {
   const own = new MemoryRows(Date.now)
   return {
     name: 'planted',
     load: (key) => own.load(key).then(({ row, now }) => ({ now, row: row && { ...row, purgeAtMs: row.purgeAtMs || undefined } })),
-    swap: (key, version, next) => own.swap(key, version, { ...next, purgeAtMs: next.purgeAtMs ?? 0 }),
+    swap: (key, version, next) =>
+      own.swap(key, version, {
+        ...next,
+        purgeAtMs: next.purgeAtMs ?? ((version ? 'update' : 'insert') === statement ? 0 : undefined),
+      }),
     purge: (most) => own.purge(most),
   }
 }
@@ -73,6 +78,7 @@ async function failuresOf(planted: Rows): Promise<readonly string[]> {
 
 test.each<[string, string, Rows]>([
   ['a clock in seconds', 'the time', new MemoryRows(() => Date.now() / 1000)],
+  ['a clock that is read in the local time zone', 'the time', new MemoryRows(() => Date.now() - 3_600_000)],
   ['a clock of whole seconds', 'the time', coarse],
   [
     'late updates',
@@ -114,8 +120,14 @@ test.each<[string, string, Rows]>([
   ],
   ['an upsert', 'a row that is gone', swapping((key, version, next) => rows.swap(key, rows.peek(key) && version, next))],
   ['a purge that does not look again', 'a purge', purgingByKeys()],
-  ['a never that is kept as 0', 'purgeAtMs', neverAsZero()],
+  ['a never that is inserted as 0', 'purgeAtMs', neverAsZero('insert')],
+  ['a never that is updated to 0', 'purgeAtMs', neverAsZero('update')],
   ['a body that is cut', 'largest', cutting],
+  [
+    'a small column behind gzip',
+    'largest',
+    swapping((key, version, next) => rows.swap(key, version, gzipSync(next.body).length > 8e6 ? { ...next, body: '' } : next)),
+  ],
 ])('the suite finds %s', async (_fault, title, planted) => {
   expect(await failuresOf(planted)).toEqual([expect.stringContaining(title)])
 })

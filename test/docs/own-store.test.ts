@@ -1,5 +1,6 @@
 import { execFile } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
 import { join } from 'node:path'
 import { inspect, promisify } from 'node:util'
 import { createPool, type Pool } from 'mysql2/promise'
@@ -38,6 +39,8 @@ else {
   const [{ TABLE, MysqlRows, storePool }, server] = await Promise.all([inFile<Example>((file) => import(file)), startMariaDB()])
   const pool = createPool(server.url)
   await pool.query(TABLE)
+  await pool.query('CREATE DATABASE other')
+  await pool.query('CREATE TABLE other.alonce (id INT)')
   await pool.query('CREATE USER locked@localhost, locked@`127.0.0.1` ACCOUNT LOCK')
   afterAll(async () => {
     await pool.end()
@@ -66,11 +69,21 @@ else {
     ['database', { pathname: '/missing' }, 'STORE_NOT_FOUND'],
     ['name of a database', { pathname: '/' }, 'STORE_NOT_FOUND'],
     ['right to log in', { username: 'locked', pathname: '/' }, 'STORE_DENIED'],
+    ['column', { pathname: '/other' }, 'STORE_SCHEMA'],
     ['login', { username: 'nobody', password: 'wrong' }, 'STORE_DENIED'],
   ])('I33 the store for MySQL does not take a missing %s for an outage', async (_what, wrong, code) => {
     const own = storePool(Object.assign(new URL(server.url), wrong).href)
     onTestFinished(() => own.end())
     await expect(new MysqlRows(own).load('k')).rejects.toMatchObject({ code })
+  })
+  test('I33 the store for MySQL does not take a host that is not allowed for an outage', async () => {
+    const stream = () => connect({ host: '127.0.0.1', port: Number(new URL(server.url).port), localAddress: '127.0.0.9' })
+    const own = createPool({ uri: server.url, stream })
+    onTestFinished(() => own.end())
+    await expect(new MysqlRows(own).load('k')).rejects.toMatchObject({
+      code: 'STORE_DENIED',
+      cause: { code: 'ER_HOST_NOT_PRIVILEGED' },
+    })
   })
   test('an error of the store for MySQL does not show the record', async () => {
     const own = storePool(Object.assign(new URL(server.url), { pathname: '/sys' }).href)

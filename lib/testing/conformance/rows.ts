@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { sleep, systemRuntime } from '../../runtime.ts'
 import type { NextRow, Rows } from '../../stores/rows/rows.ts'
 import type { ConformanceOptions } from './trial.ts'
@@ -26,7 +27,10 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
     for (let n = 0; n < 8; n++) {
       const sentMs = clock.monotonic()
       const { now } = await (n % 2 ? rows.load(key) : rows.swap(key, undefined, row(n)))
-      assert(Math.abs(now.earliest - clock.wall()) < 24 * HOUR_MS, `${now.earliest} is not today in epoch milliseconds`)
+      assert(
+        Math.abs(now.earliest - clock.wall()) < HOUR_MS / 2,
+        `${now.earliest} is not now in epoch milliseconds. Check the time zone, and both clocks.`,
+      )
       looks.push({ least: now.earliest - clock.monotonic(), most: now.latest - sentMs })
       await sleep(timer, SLACK_MS)
     }
@@ -61,7 +65,7 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
     }
   },
   'each swap writes its purgeAtMs, also undefined': async ({ rows, key, row, write }) => {
-    for (const [n, days] of [1, 400, undefined, 1].entries()) {
+    for (const [n, days] of [undefined, 1, 400, undefined, 1].entries()) {
       const purgeAtMs = days && row(n).untilMs + days * 24 * HOUR_MS
       await write(n, { purgeAtMs })
       await rows.purge?.(1000)
@@ -94,7 +98,9 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
     }
   },
   'the largest body is kept whole': async ({ rows, key, write }) => {
-    const body = 'x'.repeat(Math.min(rows.maxBodyBytes ?? LARGEST_BODY, LARGEST_BODY))
+    const chars = Math.min(rows.maxBodyBytes ?? LARGEST_BODY, LARGEST_BODY)
+    // Rows may compress.
+    const body = randomBytes(chars).toString('base64').slice(0, chars)
     await write(0)
     await write(1, { body })
     assert((await rows.load(key)).row?.body === body, `${body.length} bytes were not kept. Name the limit in maxBodyBytes.`)
