@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import middy from '@middy/core'
@@ -72,6 +73,14 @@ describe('streams are refused, and what they were for does not happen again', ()
     await expect(handler(httpEvent(sent), context)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'handler' })
     expect(await handler(httpEvent(sent), context)).toMatchObject({ statusCode: 500 })
     expect(runs).toBe(1)
+  })
+
+  test('a stream beside its status, as @fastify/aws-lambda gives it', async () => {
+    const handler = httpIdempotency(
+      async (_event: object) => ({ meta: { statusCode: 502 }, stream: Readable.from(['no']) }),
+      options(),
+    )
+    await expect(handler(httpEvent(sent), context)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'handler' })
   })
 
   test('server-sent events as a Response', async () => {

@@ -119,7 +119,9 @@ const isStream = (body: unknown): boolean =>
   ['getReader', 'pipe', Symbol.asyncIterator].some((name) => typeof Object(body)[name] === 'function')
 
 const streams = (answer: unknown): boolean =>
-  isParts(answer) && (isStream(answer) || isStream(answer.body) || typeof answer.arrayBuffer === 'function')
+  isParts(answer) &&
+  ([answer, answer.body, ...(isStructured(answer) ? [] : Object.values(answer))].some(isStream) ||
+    typeof answer.arrayBuffer === 'function')
 
 /** A copy without these headers. Cookies of format 2.0 are `Set-Cookie` headers under another name. */
 function without(answer: unknown, omitted: ReadonlySet<string>): unknown {
