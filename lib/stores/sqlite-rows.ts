@@ -33,6 +33,8 @@ const BUSY_MS = 250
 const MAX_VAIN_WAITS = 12
 /** After a checkpoint that finds no room either: each stops the process. After any other, a rest would starve results. */
 const CHECKPOINT_REST_MS = 1000
+/** Longer than the pause between two tries of a result. */
+const CLAIM_TO_ROOM_MS = 2500
 
 // With `synchronous = NORMAL`, or on macOS without `fullfsync`, a power cut could take back the last commits: a lock would be granted twice.
 const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON;
@@ -54,6 +56,8 @@ export class FileRows implements Rows {
   readonly isSynchronous = true
   readonly #database: SqliteDatabase
   readonly #clock: Clock
+  /** The records that have found no room for a change, and when they last tried. */
+  readonly #cramped = new Map<string, number>()
   #statements: Statements | undefined
   #isClosed = false
   #isLogRewritten = false
@@ -68,17 +72,31 @@ export class FileRows implements Rows {
   }
 
   load(key: string): Promise<Seen> {
-    return this.#transaction('BEGIN', ({ get }) => this.#look(get, key)).catch(ifLocked(key))
+    return this.#transaction('BEGIN', ({ get }) => this.#look(get, key)).catch(ifInUse(key))
   }
 
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
+    if (version !== undefined) this.#cramped.delete(key)
     const write = ({ get, put }: Statements): Swapped => {
       const seen = this.#look(get, key)
       if (seen.row?.version !== version || seen.now.latest > next.untilMs) return { ...seen, applied: false }
+      if (version === undefined && this.#isRoomClaimed()) throw ROOM_CLAIMED
       put.run(key, next.version, next.body, next.purgeAtMs ?? null)
       return { row: next, now: seen.now, applied: true }
     }
-    return this.#transaction('BEGIN IMMEDIATE', write).catch(ifLocked(key))
+    return this.#transaction('BEGIN IMMEDIATE', write).catch((error) => {
+      if (version !== undefined && NO_ROOM.includes(codeOf(error.cause))) this.#cramped.set(key, this.#clock.monotonic())
+      return ifInUse(key)(error)
+    })
+  }
+
+  /** On a nearly full disk, new work would take each bit of room that a checkpoint frees, and results would never get in. */
+  #isRoomClaimed(): boolean {
+    for (const [key, triedAtMs] of this.#cramped) {
+      if (this.#clock.monotonic() - triedAtMs < CLAIM_TO_ROOM_MS) return true
+      this.#cramped.delete(key)
+    }
+    return false
   }
 
   purge(most: number): Promise<number> {
@@ -218,13 +236,14 @@ const SQLITE_IOERR = 10
 const SQLITE_FULL = 13
 /** The first is that of a quota, or of a limit on a file's size. */
 const NO_ROOM = [SQLITE_IOERR, SQLITE_FULL]
+const ROOM_CLAIMED = new Error('The disk is nearly full, and work that has begun goes first')
 const codeOf = (cause: unknown): number => ((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff
 const isBusy = (cause: unknown): boolean => codeOf(cause) === SQLITE_BUSY
 
-const ifLocked =
+const ifInUse =
   (key: string) =>
   (error: AlonceError): never => {
-    throw isBusy(error.cause) ? refusedRow(key, error) : error
+    throw isBusy(error.cause) || error.cause === ROOM_CLAIMED ? refusedRow(key, error) : error
   }
 
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

@@ -390,3 +390,26 @@ test.each([
   for (nowMs of [0, 1, 999, 1000]) await expect(write('c', 'x'.repeat(9000))).rejects.toThrow()
   expect(tried).toHaveBeenCalledTimes(checkpoints)
 })
+
+test.each(['is written', 'is given up'])(
+  'V1 no new record takes the room that a result waits for, until that %s',
+  async (end) => {
+    let nowMs = 0
+    using database = new DatabaseSync(join(folder, `waiting-${end}.db`))
+    const rows = new FileRows(database, { wall: Date.now, monotonic: () => nowMs })
+    const begin = (key: string) => rows.swap(key, undefined, { ...row(1), untilMs: EVER })
+    const complete = () => rows.swap('a', 1, { ...row(2), body: 'x'.repeat(9000), untilMs: EVER })
+    await begin('a')
+    await begin('old')
+    database.exec('PRAGMA max_page_count = 1')
+    await expect(complete()).rejects.toThrow()
+    database.exec('PRAGMA max_page_count = 100')
+    nowMs = 2000
+    // With its key, so that nothing runs unprotected for it.
+    await expect(begin('b')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false, key: 'b' })
+    expect(await begin('old')).toMatchObject({ applied: false, row: row(1) })
+    if (end === 'is written') await complete()
+    else nowMs = 3000
+    expect(await begin('b')).toMatchObject({ applied: true })
+  },
+)
