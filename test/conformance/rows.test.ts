@@ -43,6 +43,12 @@ const cutting = swapping((key, version, next) => rows.swap(key, version, { ...ne
 const coarse = new MemoryRows(() => Math.floor(Date.now() / 1000) * 1000)
 const widened = <S extends Seen>(seen: S): S => ({ ...seen, now: { ...seen.now, latest: seen.now.latest + 999 } })
 
+const keyedBy = (idOf: (key: string) => string): Rows => ({
+  name: 'planted',
+  load: (key) => rows.load(idOf(key)),
+  swap: (key, ...rest) => rows.swap(idOf(key), ...rest),
+})
+
 function neverAsZero(statement: 'insert' | 'update'): Rows {
   const own = new MemoryRows(Date.now)
   return {
@@ -118,6 +124,9 @@ test.each<[string, string, Rows]>([
     'a later version',
     swapping((key, version, next) => rows.swap(key, version && Math.min(version, rows.peek(key)?.version ?? version), next)),
   ],
+  ['an id of the last part', 'keys', keyedBy((key) => key.replace(/.*\//, ''))],
+  ['an id of three parts', 'keys', keyedBy((key) => key.split('/', 3).join())],
+  ['an id without slashes', 'keys', keyedBy((key) => key.replaceAll('/', '_'))],
   ['an upsert', 'a row that is gone', swapping((key, version, next) => rows.swap(key, rows.peek(key) && version, next))],
   ['a purge that does not look again', 'a purge', purgingByKeys()],
   ['a never that is inserted as 0', 'purgeAtMs', neverAsZero('insert')],

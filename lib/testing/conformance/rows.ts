@@ -74,6 +74,10 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
       assert(purgeAtMs ? Number(kept) >= purgeAtMs : kept === undefined, `purgeAtMs is ${kept}, not ${purgeAtMs}`)
     }
   },
+  'keys that differ in any part are different rows': async ({ rows, key, row }) => {
+    for (const other of [`a/${key}`, `b/${key}`, `b/${key}/c`, `b/${key}_c`])
+      assert((await rows.swap(other, undefined, row(0))).applied, `${other} is taken for another key`)
+  },
   'a version is written as it is': async ({ rows, key, row, write }) => {
     const { version } = row(1000)
     await write(0)
