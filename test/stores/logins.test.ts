@@ -276,15 +276,18 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     expect(await slow).toEqual(answer)
   })
 
-  test('I48 a gateway has forgotten all connections of pg, and resets each: they are not tried one by one', async () => {
-    const ten = Array.from({ length: 10 }, (_, at) => at + 1)
-    const { sockets, ask } = await servingOnly([...ten, 11])
-    await Promise.all(ten.map(ask))
-    for (const socket of sockets) socket.once('data', () => socket.resetAndDestroy())
-    let failures = 0
-    while (failures < 10 && typeof (await ask()) === 'string') failures++
-    expect(failures).toBeOneOf([1, 2, 3, 4, 5])
-  })
+  test.each(['resetAndDestroy', 'destroy'] as const)(
+    'I48 a gateway has forgotten all connections of pg, and ends each (%s): they are not tried one by one',
+    async (end) => {
+      const ten = Array.from({ length: 10 }, (_, at) => at + 1)
+      const { sockets, ask } = await servingOnly([...ten, 11])
+      await Promise.all(ten.map(ask))
+      for (const socket of sockets) socket.once('data', () => socket[end]())
+      let failures = 0
+      while (failures < 10 && typeof (await ask()) === 'string') failures++
+      expect(failures).toBeOneOf([1, 2, 3, 4, 5])
+    },
+  )
 
   test.each([
     [5, 'read'],

@@ -48,7 +48,7 @@ export async function withPg(connectionString: string, timeoutMs: number): Promi
   // A firewall or a failover drops all connections at once, and the pool would try them one by one, a failure each. They are asked, not
   // closed: the request may only have been slow, and a new login may be refused.
   pool.on('release', (error: NodeJS.ErrnoException | undefined) => {
-    if (error?.message !== 'Query read timeout' && error?.code !== 'ECONNRESET') return
+    if (!/^Query read timeout|^Connection terminated unexpectedly|ECONNRESET/.test(`${error?.message} ${error?.code}`)) return
     for (let idle = pool.idleCount; idle > SPARED_CONNECTIONS; idle--) pool.query('SELECT 1').catch(() => undefined)
   })
   let ended: Promise<void> | undefined
