@@ -305,6 +305,14 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
     expect(await rows.load('memory')).toMatchObject({ row: undefined })
   })
 
+  test('V1 a server without memory still takes the result of what has begun', async () => {
+    await rows.swap('begun', undefined, { ...row(1), untilMs: EVER })
+    await admin.config('SET', 'maxmemory', '1')
+    const completed = rows.swap('begun', 1, { ...row(2), untilMs: EVER }).finally(() => admin.config('SET', 'maxmemory', '0'))
+    expect(await completed).toMatchObject({ applied: true })
+    expect(await rows.load('begun')).toMatchObject({ row: { version: 2 } })
+  })
+
   test('I33 a command of the script that is not allowed is no outage', async () => {
     await admin.call('ACL', 'SETUSER', 'default', '-time')
     const loaded = rows.load('denied').finally(() => admin.call('ACL', 'SETUSER', 'default', '+time'))

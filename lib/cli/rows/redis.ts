@@ -168,7 +168,7 @@ function eviction(info: Info): Finding {
 function fullMemory(info: Info): readonly Finding[] {
   const [used, most] = [Number(info.get('used_memory')), Number(info.get('maxmemory'))]
   if (!(most > 0 && used >= 0.9 * most)) return []
-  const found = `${Math.floor((100 * used) / most)} % of maxmemory is in use: with noeviction, a full Redis takes no calls, and no results`
+  const found = `${Math.floor((100 * used) / most)} % of maxmemory is in use: with noeviction, a full Redis takes no new work`
   return [
     {
       check: 'redis.maxmemory',
