@@ -93,7 +93,8 @@ function judgeCancelled(reasons: readonly CancellationReason[]): Verdict {
   const index = reasons.findIndex(({ Code = 'None' }) => Code !== 'None')
   const reason = reasons[index]?.Code
   if (!reason || BUSY_REASONS.has(reason)) return { kind: 'again', sent: false }
-  if (index > 0) return { kind: 'refused', item: undefined, by: { index: index - 1, reason, found: reasons[index]?.Item } }
+  const found = reasons[index]?.Item
+  if (index > 0) return { kind: 'refused', item: undefined, by: { index: index - 1, reason, ...(found && { found }) } }
   const message = `DynamoDB refused our own item of the transaction (${reason}). Please report it.`
   return { kind: 'fatal', error: new AlonceError('RECORD_UNREADABLE', message) }
 }
