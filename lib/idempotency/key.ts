@@ -104,7 +104,8 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   // Before `toJSON`, so that a `Buffer` and a `Uint8Array` of the same bytes are one payload.
   const given = this[name]
   if (ArrayBuffer.isView(given)) return { bytes: bytesOf(given).toString('base64') }
-  if (value === null && given !== null) throw unfit('holds an invalid date, which is null as JSON')
+  if ((value === null || value === undefined) && value !== given)
+    throw unfit('holds an invalid date, or a value whose toJSON returns nothing')
   // What `toJSON` has made of it counts, as in a response.
   if (typeof value === 'function' || typeof value === 'symbol') throw unfit(`holds a ${typeof value}`)
   if (typeof value === 'number') checkNumber(value)

@@ -258,6 +258,7 @@ describe.each(places)('$name on $on', ({ name, backend, wrap }) => {
     ['an Error', () => Object.assign(new Error('declined'), { code: 1 })],
     ['NaN', () => Number.NaN],
     ['an invalid date', () => ({ day: new Date('31.12.2026') })],
+    ['an amount whose toJSON returns nothing', () => ({ amount: { cents: 5, toJSON: () => undefined } })],
     ['an amount behind a getter of its class', () => new Price(5)],
     ['one behind a getter that it inherits', () => new (class Discount extends Price {})(5)],
   ])('I38 %s as fingerprint never counts as equal: it is refused', async (_what, fingerprint) => {
