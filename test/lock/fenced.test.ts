@@ -77,6 +77,7 @@ describe('a fenced write', () => {
     ['a condition that was not spread', { TableName, Key, onlyIfNew: { ConditionExpression: 'a = b' } }, {}, 'onlyIfNew'],
     ['an update of the old kind, which the SDK would drop', { TableName, Key, AttributeUpdates: {} }, {}, 'AttributeUpdates'],
     ['a guard inside the write', { TableName, Key, guard: { ConditionCheck: {} } }, {}, 'guard'],
+    ['a guard under any name', { TableName, Key, lock: { ConditionCheck: { TableName, Key } } }, {}, 'lock'],
     ['an attribute without a name', { TableName, Key }, { attribute: '' }, 'attribute'],
   ])('%s is CONFIG_INVALID', (_, write, options, option) => {
     expect(() => fenced(write, fence, options)).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))

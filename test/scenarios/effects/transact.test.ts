@@ -721,6 +721,18 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, once: { ConditionExpression: 'a = b' } }],
       /"once" in item 0/,
     ],
+    ...Object.entries({
+      lock: (write: object) => ({ ConditionCheck: { ...write, ConditionExpression: 'a = b' } }),
+      audit: (write: object) => ({ Delete: write }),
+      delete: (write: object) => write,
+      others: (write: object) => [{ Delete: write }],
+    }).map(([name, beside]): [string, (TableName: string) => unknown, RegExp] => [
+      `a second write as "${name}" beside the first`,
+      (TableName) => [
+        { Put: { TableName, Item: { pk: 'x', sk: 'x' } }, [name]: beside({ TableName, Key: { pk: 'y', sk: 'y' } }) },
+      ],
+      new RegExp(`"${name}" in item 0`),
+    ]),
     ['a key that is no object', (TableName) => [{ Delete: { TableName, Key: 'x' } }], /"Key" of item 0/],
     [
       'more than 4 MB',
