@@ -51,6 +51,7 @@ export class AlonceTable extends AlonceTableAccess {
     // CDK's classes do not fit CDK's interfaces under `exactOptionalPropertyTypes`, so users get the interface.
     this.table = tableWithKey(this, tableOptions(props), props.encryptionKey) as ITableV2
     if (!props.tableName) refuseGeneratedName(this.table)
+    refuseReplicas(this.table)
   }
 
   /** A table that exists already, in this stack's account and region. */
@@ -94,6 +95,15 @@ function refuseGeneratedName({ node, stack }: ITableV2): void {
 /** It offers no name: in code that stages share, that would replace the tables of the others. */
 const GENERATED_NAME =
   'A stack of another account or region, or without "env", uses this table, so CDK would name it, and a change of name replaces a table with an empty one. Give a new table a "tableName". If the deployed template has a TableName, give that one, in each stage its own. If it has none, give none: import the table in the other stack, by fromTableAttributes with the deployed ARNs. Then see that cdk diff replaces no table in any stage.'
+
+/** No option makes one, but an Aspect can. */
+function refuseReplicas({ node, stack }: ITableV2): void {
+  const resource = node.defaultChild as CfnGlobalTable
+  node.addValidation({ validate: () => (stack.resolve(resource.replicas).length > 1 ? [REPLICATED] : []) })
+}
+
+const REPLICATED =
+  'This table must not be replicated: two regions could each hold a lock, or run an operation. Leave it out of what adds replicas.'
 
 const arnOf = (scope: Construct, tableName: string): string =>
   Stack.of(scope).formatArn({ service: 'dynamodb', resource: 'table', resourceName: tableName })

@@ -6,7 +6,7 @@ import { Role, ServicePrincipal } from 'aws-cdk-lib/aws-iam'
 import { Alias, Key } from 'aws-cdk-lib/aws-kms'
 import { Code, Runtime, SingletonFunction } from 'aws-cdk-lib/aws-lambda'
 import { Topic } from 'aws-cdk-lib/aws-sns'
-import { Aws, PhysicalName, PropertyInjectors, RemovalPolicy, Stack, type StackProps } from 'aws-cdk-lib/core'
+import { Aspects, Aws, PhysicalName, PropertyInjectors, RemovalPolicy, Stack, type StackProps } from 'aws-cdk-lib/core'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceDashboard, AlonceEvents, AlonceTable, type AlonceTableProps } from '../../infra/constructs/index.ts'
 import { actionsOf, policiesOf, resolve } from './cloud.ts'
@@ -86,6 +86,13 @@ describe('AlonceTable', () => {
       SSESpecification: { SSEEnabled: true, SSEType: 'KMS' },
       Replicas: [{ SSESpecification: { KMSMasterKeyId: { 'Fn::GetAtt': [keyId, 'Arn'] } } }],
     })
+  })
+
+  test('is refused when an Aspect replicates it: two regions would each run a payment', () => {
+    const { stack, template } = stackIn(REGION)
+    new AlonceTable(stack, 'Alonce')
+    Aspects.of(stack).add({ visit: (node) => node instanceof TableV2 && node.addReplica({ region: 'us-east-1' }) })
+    expect(template).toThrow(/Alonce.*must not be replicated/)
   })
 
   test('a second table does not take the variable of the first: the function’s records would move to an empty table', () => {
