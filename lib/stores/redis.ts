@@ -116,7 +116,8 @@ class RedisRows implements Rows {
 
   async swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
     const before = this.#connection.sockets()
-    const answer = await this.#run(SWAP, key, [version ?? '', textOf(next), next.purgeAtMs ?? '', next.untilMs])
+    const { purgeAtMs = '', untilMs, isBegun } = next
+    const answer = await this.#run(SWAP, key, [version ?? '', textOf(next), purgeAtMs, untilMs, isBegun ? 'begun' : ''])
     if (answer.applied) return { ...answer, row: next }
     const after = this.#connection.sockets()
     const isSame = before.length === after.length && before.every((socket, index) => socket === after[index])

@@ -56,8 +56,8 @@ export class FileRows implements Rows {
   readonly isSynchronous = true
   readonly #database: SqliteDatabase
   readonly #clock: Clock
-  /** The records that have found no room for a change, and when they last tried. */
-  readonly #cramped = new Map<string, number>()
+  /** The records of begun work that have found no room. One miss claims none: as a rule, the checkpoint after it makes enough. */
+  readonly #cramped = new Map<string, { readonly triedAtMs: number; readonly isRepeated: boolean }>()
   #statements: Statements | undefined
   #isClosed = false
   #isLogRewritten = false
@@ -76,25 +76,26 @@ export class FileRows implements Rows {
   }
 
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
-    if (version !== undefined) this.#cramped.delete(key)
+    const isRepeated = next.isBegun === true && this.#cramped.delete(key)
     const write = ({ get, put }: Statements): Swapped => {
       const seen = this.#look(get, key)
       if (seen.row?.version !== version || seen.now.latest > next.untilMs) return { ...seen, applied: false }
-      if (version === undefined && this.#isRoomClaimed()) throw ROOM_CLAIMED
+      if (!next.isBegun && this.#isRoomClaimed()) throw ROOM_CLAIMED
       put.run(key, next.version, next.body, next.purgeAtMs ?? null)
       return { row: next, now: seen.now, applied: true }
     }
     return this.#transaction('BEGIN IMMEDIATE', write).catch((error) => {
-      if (version !== undefined && NO_ROOM.includes(codeOf(error.cause))) this.#cramped.set(key, this.#clock.monotonic())
+      if (next.isBegun && NO_ROOM.includes(codeOf(error.cause)))
+        this.#cramped.set(key, { triedAtMs: this.#clock.monotonic(), isRepeated })
       return ifInUse(key)(error)
     })
   }
 
   /** On a nearly full disk, new work would take each bit of room that a checkpoint frees, and results would never get in. */
   #isRoomClaimed(): boolean {
-    for (const [key, triedAtMs] of this.#cramped) {
-      if (this.#clock.monotonic() - triedAtMs < CLAIM_TO_ROOM_MS) return true
-      this.#cramped.delete(key)
+    for (const [key, { triedAtMs, isRepeated }] of this.#cramped) {
+      if (this.#clock.monotonic() - triedAtMs >= CLAIM_TO_ROOM_MS) this.#cramped.delete(key)
+      else if (isRepeated) return true
     }
     return false
   }

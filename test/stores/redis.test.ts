@@ -11,11 +11,12 @@ import {
   createMultiDbClientPool,
   createSentinel,
 } from 'redis'
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { type RedisOptions, redisRows, redisStore } from '../../lib/stores/redis.ts'
 import type { Row, Rows } from '../../lib/stores/rows/rows.ts'
+import type { Store } from '../../lib/stores/store.ts'
 import { type Server, startRedis } from '../../scripts/servers.ts'
 import { EVER } from '../support/memory-rows.ts'
 import { PATIENT } from '../support/patience.ts'
@@ -67,6 +68,29 @@ test.skipIf(missing)('I22 the keyPrefix of a pool keeps shops apart too', async 
       shop,
     )
   }
+})
+
+// Needs Redis.
+describe.skipIf(missing)('a server that runs out of memory during a payment', () => {
+  async function payments(key: string, after: (store: Store) => unknown) {
+    onTestFinished(async () => void (await admin.config('SET', 'maxmemory', '0')))
+    const store = redisStore({ client: quiet(new Redis(server.url)), ...PATIENT })
+    const charge = vi.fn(() => admin.config('SET', 'maxmemory', '1'))
+    const pay = () => withIdempotency({ store, operation: 'full', key }, () => charge().then(() => after(store)))
+    return { charge, outcomes: [await pay().catch(({ code }) => code), await pay().catch(({ code }) => code)] }
+  }
+
+  test('I11 takes its result', async () => {
+    const { charge, outcomes } = await payments('result', () => 'paid')
+    expect(outcomes).toEqual(['paid', 'paid'])
+    expect(charge).toHaveBeenCalledOnce()
+  })
+
+  test('I33 begins no further attempt, whose lock it would refuse after the charge again', async () => {
+    const { charge, outcomes } = await payments('lock', (store) => withLock({ store, key: 'unknown order' }, () => 'paid'))
+    expect(outcomes).toEqual(['STORE_UNAVAILABLE', 'STORE_UNAVAILABLE'])
+    expect(charge).toHaveBeenCalledOnce()
+  })
 })
 
 // Needs Redis.
@@ -303,14 +327,6 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
     await expect(rows.swap('memory', undefined, { ...row(Date.now()), untilMs: EVER })).rejects.toMatchObject(refused)
     await admin.config('SET', 'maxmemory', '0')
     expect(await rows.load('memory')).toMatchObject({ row: undefined })
-  })
-
-  test('V1 a server without memory still takes the result of what has begun', async () => {
-    await rows.swap('begun', undefined, { ...row(1), untilMs: EVER })
-    await admin.config('SET', 'maxmemory', '1')
-    const completed = rows.swap('begun', 1, { ...row(2), untilMs: EVER }).finally(() => admin.config('SET', 'maxmemory', '0'))
-    expect(await completed).toMatchObject({ applied: true })
-    expect(await rows.load('begun')).toMatchObject({ row: { version: 2 } })
   })
 
   test('I33 a command of the script that is not allowed is no outage', async () => {

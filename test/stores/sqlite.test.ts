@@ -391,25 +391,39 @@ test.each([
   expect(tried).toHaveBeenCalledTimes(checkpoints)
 })
 
-test.each(['is written', 'is given up'])(
-  'V1 no new record takes the room that a result waits for, until that %s',
-  async (end) => {
-    let nowMs = 0
-    using database = new DatabaseSync(join(folder, `waiting-${end}.db`))
-    const rows = new FileRows(database, { wall: Date.now, monotonic: () => nowMs })
-    const begin = (key: string) => rows.swap(key, undefined, { ...row(1), untilMs: EVER })
-    const complete = () => rows.swap('a', 1, { ...row(2), body: 'x'.repeat(9000), untilMs: EVER })
-    await begin('a')
-    await begin('old')
-    database.exec('PRAGMA max_page_count = 1')
-    await expect(complete()).rejects.toThrow()
-    database.exec('PRAGMA max_page_count = 100')
-    nowMs = 2000
-    // With its key, so that nothing runs unprotected for it.
-    await expect(begin('b')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false, key: 'b' })
-    expect(await begin('old')).toMatchObject({ applied: false, row: row(1) })
-    if (end === 'is written') await complete()
-    else nowMs = 3000
-    expect(await begin('b')).toMatchObject({ applied: true })
-  },
-)
+test.each(['is written', 'is given up'])('V1 no new work takes the room that a result waits for, until that %s', async (end) => {
+  let nowMs = 0
+  using database = new DatabaseSync(join(folder, `waiting-${end}.db`))
+  const rows = new FileRows(database, { wall: Date.now, monotonic: () => nowMs })
+  const begin = (key: string) => rows.swap(key, undefined, { ...row(1), untilMs: EVER })
+  const complete = () => rows.swap('a', 1, { ...row(2), body: 'x'.repeat(9000), untilMs: EVER, isBegun: true })
+  await begin('a')
+  await begin('old')
+  database.exec('PRAGMA max_page_count = 1')
+  await expect(complete()).rejects.toThrow()
+  expect(await begin('after one miss')).toMatchObject({ applied: true })
+  await expect(complete()).rejects.toThrow()
+  database.exec('PRAGMA max_page_count = 100')
+  nowMs = 2000
+  // With its key, so that nothing runs unprotected for it.
+  await expect(begin('b')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false, key: 'b' })
+  expect(await begin('old')).toMatchObject({ applied: false, row: row(1) })
+  await expect(rows.swap('old', 1, { ...row(2), untilMs: EVER })).rejects.toMatchObject({ key: 'old' })
+  expect(await rows.swap('old', 1, { ...row(2), untilMs: EVER, isBegun: true })).toMatchObject({ applied: true })
+  if (end === 'is written') await complete()
+  else nowMs = 3000
+  expect(await begin('b')).toMatchObject({ applied: true })
+})
+
+test('I33 a lock that found no room keeps none from the inner calls of running work', async () => {
+  using database = new DatabaseSync(join(folder, 'known-lock.db'))
+  const store = rowStore(new FileRows(database, { wall: Date.now, monotonic: () => 0 }))
+  const take = async (key: string) => (await acquireLock({ store, key })).release()
+  await take('account')
+  database.exec(`CREATE TABLE ballast (bytes);
+    CREATE TRIGGER grow AFTER INSERT ON alonce BEGIN INSERT INTO ballast VALUES (zeroblob(9000)); END`)
+  database.exec('PRAGMA max_page_count = 1')
+  await expect(take('account')).rejects.toMatchObject({ cause: { cause: { errstr: 'database or disk is full' } } })
+  database.exec('PRAGMA max_page_count = 100')
+  await expect(take('order')).resolves.toBeUndefined()
+})

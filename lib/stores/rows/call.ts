@@ -162,7 +162,8 @@ export class RowsCall {
       const { latest } = this.#connection.clock.read(this.#call.at)
       // A request that is answered in time is never too late, even if the clocks drift.
       const untilMs = Math.ceil(latest + this.#patienceMs + 2 * HELD_UP_MS)
-      const asked = this.ask((rows) => rows.swap(key, version, { ...next, untilMs }), next.body.length)
+      const isBegun = this.rank !== 'new'
+      const asked = this.ask((rows) => rows.swap(key, version, { ...next, untilMs, isBegun }), next.body.length)
       if (isFirstUpload && !this.#call.resent) this.#connection.activity.note(asked)
       const answer = await asked
       if (answer.applied === 'unknown') this.doubt()

@@ -72,6 +72,8 @@ export interface Row {
 export interface NextRow extends Row {
   /** Whole epoch milliseconds. Not a part of what is kept. */
   readonly untilMs: number
+  /** It is of work that has begun, such as a result or a renewal: a database that is short of room should take it before others. */
+  readonly isBegun?: boolean | undefined
 }
 
 export interface Seen {
