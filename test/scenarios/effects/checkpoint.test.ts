@@ -9,6 +9,7 @@ import {
   withIdempotency,
 } from 'alonce'
 import { describe, expect, test } from 'vitest'
+import { DAY_MS } from '../../../lib/records/time.ts'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, type Stage, stage, work } from '../idempotency/stage.ts'
@@ -529,6 +530,24 @@ describe.each(backends)('recovery points on $name', (backend) => {
     await expect(s.world.run(payOut(34))).rejects.toThrow('make operations of the rest')
     await s.world.run(payOut(32))
     expect(paid).toEqual([...Array(34).keys()])
+  })
+
+  test.each([
+    { inner: {}, paid: ['a', 'a', 'b'] },
+    { inner: { retainMs: 15 * DAY_MS }, paid: ['a', 'b'] },
+  ])('I46 docs/guides/effects.md: an item’s operation with $inner pays $paid in a redrive after three days', async (given) => {
+    const s = await stage(backend)
+    const own = options(s.actor())
+    const paid: string[] = []
+    const payOut = (items: readonly string[]) =>
+      withIdempotency({ ...own, retainMs: 15 * DAY_MS }, async ({ downstreamKey }) => {
+        for (const id of items) await withIdempotency({ ...own, ...given.inner, key: downstreamKey(id) }, () => paid.push(id))
+        if (!items.includes('b')) throw new Error('the bank of b is closed')
+      })
+    await expect(s.world.run(payOut(['a']))).rejects.toThrow('closed')
+    await s.world.advance(3 * DAY_MS)
+    await s.world.run(payOut(['a', 'b']))
+    expect(paid).toEqual(given.paid)
   })
 
   test.each(['', 'x'.repeat(129), undefined, 'cut 🎁'.slice(0, 5)])(
