@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process'
-import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
@@ -426,4 +426,13 @@ test('I33 a lock that found no room keeps none from the inner calls of running w
   await expect(take('account')).rejects.toMatchObject({ cause: { cause: { errstr: 'database or disk is full' } } })
   database.exec('PRAGMA max_page_count = 100')
   await expect(take('order')).resolves.toBeUndefined()
+})
+
+test('a log that one large result has grown gives its room back, which the file may need', async () => {
+  const path = join(folder, 'grown.db')
+  const rows = sqliteRows({ path })
+  await rows.swap('large', undefined, { ...row(1), body: 'x'.repeat(8_000_000), untilMs: EVER })
+  await rows.swap('small', undefined, { ...row(1), untilMs: EVER })
+  expect(statSync(`${path}-wal`).size).toBeLessThan(5_000_000)
+  rows.close()
 })
