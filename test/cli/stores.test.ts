@@ -493,6 +493,22 @@ describe('doctor finds what is wrong', () => {
     expect(findings.some(({ check }) => check === 'redis.io-threads')).toBe(isTold)
   })
 
+  test.each(['CONFIG', 'ACL', 'EVAL', 'CLUSTER'])(
+    'O8 Redis: a lost answer to %s is no refusal, which would pass',
+    async (lost) => {
+      const findingsWith = (error: Error) => {
+        const info = 'redis_version:7.4.7\naof_enabled:1\ncluster_enabled:1'
+        const sendCommand = async ([command]: string[]) =>
+          command === lost ? Promise.reject(error) : command === 'INFO' ? info : ''
+        return redisFindings({ client: { sendCommand } } as never)
+      }
+      await expect(findingsWith(new Error('Connection is closed.'))).rejects.toThrow('closed')
+      expect(await findingsWith(new Error('ERR unknown command'))).toContainEqual(
+        expect.objectContaining({ check: 'redis.server' }),
+      )
+    },
+  )
+
   test('Redis: a default user without SELECT, for which 7.4 loads records into another database', async () => {
     const sendCommand = async (parts: string[]) =>
       parts[0] === 'INFO' ? 'redis_version:7.4.7\naof_enabled:1' : parts.includes('SELECT') ? 'no permissions' : 'OK'

@@ -8,7 +8,7 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
   const { client } = redis
   const info = infoOf(String(await client.sendCommand(['INFO'])))
   const setting = (name: string): Promise<string | undefined> =>
-    client.sendCommand(['CONFIG', 'GET', name]).then(settingIn, () => undefined)
+    client.sendCommand(['CONFIG', 'GET', name]).then(settingIn, ifRefused(undefined))
   const fsync = await setting('appendfsync')
   const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
   if ((await setting('replica-read-only')) === 'no') all.push(writableReplica(info))
@@ -17,12 +17,22 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
   return [...all, ...fullMemory(info), ...(await defaultUser(redis, info)), ...(await permissions(redis))]
 }
 
+/** The server's own errors begin with a word in capitals. A lost answer must not pass for one: the check would be left out. */
+const isRefusal = (error: unknown): boolean => /^[A-Z]{3,} /.test(Object(error).message)
+
+const ifRefused =
+  <T>(instead: T) =>
+  (error: unknown): T => {
+    if (isRefusal(error)) return instead
+    throw error
+  }
+
 /** Every Valkey calls itself Redis 7.2. */
 const isFrom = (info: Info, version: string): boolean =>
   (info.get('redis_version') ?? '').localeCompare(version, 'en', { numeric: true }) >= 0
 
 const isOnlyShard = async ({ client }: Redis): Promise<boolean> =>
-  infoOf(await client.sendCommand(['CLUSTER', 'INFO']).then(String, () => '')).get('cluster_size') === '1'
+  infoOf(await client.sendCommand(['CLUSTER', 'INFO']).then(String, ifRefused(''))).get('cluster_size') === '1'
 
 const SHARD: Finding = {
   check: 'redis.cluster',
@@ -56,6 +66,7 @@ async function defaultUser({ client, prefix = 'alonce:' }: Redis, info: Info): P
         return [{ check, severity: 'error', found: `since ${found}`, remedy }]
     return []
   } catch (error) {
+    if (!isRefusal(error)) throw error
     const severity = String(error).includes('NOPERM') ? 'warning' : 'note'
     return [{ check, severity, found: `not checked, for that takes ACL|DRYRUN: if ${found}`, remedy }]
   }
@@ -71,7 +82,7 @@ return table.concat(denied, ', ')`
 
 async function permissions({ client, prefix = 'alonce:' }: Redis): Promise<readonly Finding[]> {
   const check = 'redis.permissions'
-  const denied = await client.sendCommand(['EVAL', DENIED, '0', prefix]).then(String, () => undefined)
+  const denied = await client.sendCommand(['EVAL', DENIED, '0', prefix]).then(String, ifRefused(undefined))
   if (denied === '') return []
   if (denied === undefined) {
     const remedy = 'An application’s user needs GET, SET and RENAMENX too.'
