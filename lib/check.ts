@@ -135,7 +135,7 @@ export function refuseStream(value: unknown): void {
   if (readable(isOpen)) throw hasRunBut(RUNS_LATE)
 }
 
-export const hasRun = (error: unknown): boolean => isAlonceError(error, 'CONFIG_INVALID') && !!error.maybeApplied
+export const hasRun = (error: unknown): boolean => !!readable(() => isAlonceError(error, 'CONFIG_INVALID') && error.maybeApplied)
 
 const isObject = (value: unknown): value is { readonly [name: string]: unknown } => typeof value === 'object' && value !== null
 
@@ -175,7 +175,7 @@ export function refuseCallback(fn: { readonly length: number }, args: readonly u
   if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
-const CALLS_BACK = 'takes a callback. Wrap one that has no such parameter, and returns a promise.'
+const CALLS_BACK = 'takes a callback. Wrap one without that parameter: (a, b) => promisify(fn)(a, b).'
 
 /**
  * A rest parameter or a default value hides a callback from `length`: then it shows by what the function returns at once. Lambda on Node 22

@@ -69,7 +69,7 @@ function withoutCallback<E, C, R>(handler: DeclaredHandler<E, C, R>): (event: E,
   if (arityOf(handler) <= 2) return handler as (event: E, context: C) => R
   throw configInvalid(
     'handler',
-    'takes a third parameter, as streaming handlers do, and those with a callback: return a promise of the whole response.',
+    'takes a third parameter, as streaming handlers do, and those with a callback: return a promise of the whole response. If it does, wrap (event, context) => handler(event, context).',
   )
 }
 

@@ -294,6 +294,15 @@ describe.each(backends)('results on $name', (backend) => {
     expect(a.client.pendingTimers).toBe(0)
   })
 
+  test('I29 a revoked proxy comes out too, and its record is given back', async () => {
+    const s = await stage(backend)
+    const { proxy, revoke } = Proxy.revocable({}, {})
+    revoke()
+    const call = withIdempotency(options(s.actor()), () => Promise.reject(proxy))
+    expect(await s.world.run(call.catch((error) => error === proxy))).toBe(true)
+    expect(await s.world.run(withIdempotency(options(s.actor()), () => 'ran'))).toBe('ran')
+  })
+
   test('I29 so it does if it can’t be stored, or the failure policy itself throws', async () => {
     const s = await stage(backend)
     const a = s.actor()
