@@ -57,6 +57,7 @@ function refuseBareCommand(program: Command, args: readonly string[], hasDashes:
   const options = [...program.options, ...(program.commands.find((command) => command.name() === 'run')?.options ?? [])]
   const isValue = (at: number): boolean => options.some(({ long, required }) => required && long === args[at - 1])
   const [name, lock, command] = args.filter((word, at) => !word.startsWith('-') && !isValue(at))
+  if (name === 'run' && lock === '') throw new UsageError('The lock’s name is empty. Is a variable not set?')
   if (name === 'run' && (command !== undefined || (hasDashes && !lock)))
     throw new UsageError('Put -- between the lock and the command: alonce run <lock> -- <command...>')
 }

@@ -1,7 +1,7 @@
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import type { Hello } from '../raft/group/peers.ts'
 import { codeOf } from '../raft/log/fail-stop.ts'
-import type { Shortage } from '../raft/log/failure.ts'
+import { isLogFailure, type Shortage } from '../raft/log/failure.ts'
 
 /** What an operator is told when something is wrong: what it is, and what to do. */
 
@@ -51,6 +51,7 @@ export function folderError(data: string, cause: unknown): AlonceError {
   if (isAlonceError(cause)) return cause
   const code = String(codeOf(cause))
   if (SHORTAGE.test(code)) return short(cause)
+  if (isLogFailure(cause, 'LOG_FULL') && cause.shortage === 'open-files') return short(cause.cause)
   const unavailable = (message: string): AlonceError => new AlonceError('STORE_UNAVAILABLE', message, { cause })
   if (code === 'LOG_IN_USE')
     return unavailable(

@@ -51,6 +51,11 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect(ended).toMatchObject({ status: 2, err: expect.stringContaining('structured part') })
   })
 
+  test('an empty name, as of a variable that is not set, is told as that', async () => {
+    const ended = await (await newCli()).run('run', '', '--', 'echo', 'ran')
+    expect(ended).toMatchObject({ status: 2, out: '', err: expect.stringContaining('name is empty') })
+  })
+
   test('does not run the command while the lock is held: status 3, or 0 with --on-held skip', async () => {
     const cli = await newCli()
     await cli.write('lock/job', heldFor(MINUTES_59, 'batch-3'))

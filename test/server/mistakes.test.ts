@@ -1,5 +1,6 @@
 import { constants } from 'node:os'
 import { expect, test } from 'vitest'
+import { LogFailure } from '../../lib/raft/log/failure.ts'
 import { readCertificate } from '../../lib/server/certificates.ts'
 import { folderError, listenError } from '../../lib/server/mistakes.ts'
 
@@ -20,4 +21,9 @@ test.skipIf(process.platform !== 'linux')('a certificate whose disk fails is no 
 
 test('a quota is a lack of room, though Node has no name for it', () => {
   expect(folderError('data', { code: 'UNKNOWN', errno: -constants.errno.EDQUOT }).message).toContain('No room')
+})
+
+test('a log without file descriptors does not ask for room', () => {
+  const failure = new LogFailure('LOG_FULL', 'open', { cause: { code: 'EMFILE' }, shortage: 'open-files' })
+  expect(folderError('data', failure).message).toMatch(/Too many open files.*EMFILE/)
 })

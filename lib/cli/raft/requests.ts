@@ -44,7 +44,10 @@ export interface Found {
 
 async function statusAt(endpoint: Endpoint, signal: AbortSignal): Promise<Found> {
   const response = await fetched(endpoint, '/v1/status', { signal })
-  const status = (await json(response).catch(() => undefined)) as ServerStatus | undefined
+  const status = (await json(response).catch((cause) => {
+    if (response.complete) return undefined
+    throw new AlonceError('STORE_UNAVAILABLE', `The answer of ${endpoint.name} broke off. Try again.`, { cause })
+  })) as ServerStatus | undefined
   if (status?.clusterId === undefined) throw refusalOf(endpoint, response)
   return { endpoint, status }
 }
