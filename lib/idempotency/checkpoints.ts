@@ -347,7 +347,7 @@ function storedOf(text: string): StoredResult {
 const tooMany = (): AlonceError =>
   new AlonceError(
     'CONFIG_INVALID',
-    `An operation may have at most ${MAX_CHECKPOINTS} checkpoints. Keep them, and make operations of the rest, under downstream keys, with its retainMs.`,
+    `An operation may have at most ${MAX_CHECKPOINTS} checkpoints. Keep them, and make operations of the rest, under downstream keys, with a retainMs for all retries.`,
     {
       option: 'checkpoint',
     },

@@ -533,19 +533,21 @@ describe.each(backends)('recovery points on $name', (backend) => {
   })
 
   test.each([
-    { inner: {}, paid: ['a', 'a', 'b'] },
-    { inner: { retainMs: 15 * DAY_MS }, paid: ['a', 'b'] },
-  ])('I46 docs/guides/effects.md: an item’s operation with $inner pays $paid in a redrive after three days', async (given) => {
+    { retainMs: 2 * DAY_MS, paid: ['a', 'a', 'b'] },
+    { retainMs: 4 * DAY_MS, paid: ['a', 'b'] },
+  ])('I46 docs/guides/effects.md: no attempt renews an item’s retainMs of $retainMs, so three days pay $paid', async (given) => {
     const s = await stage(backend)
-    const own = options(s.actor())
+    const own = { ...options(s.actor()), retainMs: given.retainMs }
     const paid: string[] = []
     const payOut = (items: readonly string[]) =>
-      withIdempotency({ ...own, retainMs: 15 * DAY_MS }, async ({ downstreamKey }) => {
-        for (const id of items) await withIdempotency({ ...own, ...given.inner, key: downstreamKey(id) }, () => paid.push(id))
+      withIdempotency(own, async ({ downstreamKey }) => {
+        for (const id of items) await withIdempotency({ ...own, key: downstreamKey(id) }, () => paid.push(id))
         if (!items.includes('b')) throw new Error('the bank of b is closed')
       })
-    await expect(s.world.run(payOut(['a']))).rejects.toThrow('closed')
-    await s.world.advance(3 * DAY_MS)
+    for (const _ of [1, 2, 3]) {
+      await expect(s.world.run(payOut(['a']))).rejects.toThrow('closed')
+      await s.world.advance(0.9 * DAY_MS)
+    }
     await s.world.run(payOut(['a', 'b']))
     expect(paid).toEqual(given.paid)
   })
