@@ -169,7 +169,7 @@ function refuseDurable(args: readonly unknown[]): void {
  */
 export function refuseCallback(fn: { readonly length: number }, args: readonly unknown[]): void {
   const isHandler = arityOf(fn) > 2 && isObject(args[1]) && 'getRemainingTimeInMillis' in args[1]
-  const callsBack = isAsyncFunction(fn)
+  const callsBack = looksAsync(fn)
     ? isHandler && typeof args[2] === 'function'
     : (isHandler && args.length === 2) || typeof args[arityOf(fn) - 1] === 'function'
   if (callsBack) throw configInvalid('fn', CALLS_BACK)

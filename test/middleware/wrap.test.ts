@@ -222,6 +222,11 @@ test('an async function with an optional third parameter takes no callback; anot
   await expect(makeIdempotent(calling, options())('p1', context)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
 })
 
+test('a bound async method may be given a function, as an unbound one may', async () => {
+  const bound = (async (id: string, format: (id: string) => string) => format(id)).bind(undefined)
+  expect(await makeIdempotent(bound, options())('p1', (id) => `paid ${id}`)).toBe('paid p1')
+})
+
 test('I53 an argument that has steps and waits is not always the context of a durable function', async () => {
   const motor = { step: async () => 'moved', wait: async () => undefined }
   const move = makeIdempotent((_id: string, { step }: typeof motor) => step(), options())
