@@ -36,12 +36,12 @@ if why then return redis.error_reply(why .. ' This server may be behind') end`
  * One write. Two would be a transaction in the append-only file, which some servers load with the rights of the user `default`, and
  * drop without them (redis/redis#14541). PXAT would need Redis 6.2.
  *
- * A full server lets a script go on that has sent a write. So work that has begun may always write: new work would else take all
+ * A full server lets a script go on that has sent a write. So work that has begun may always change its row: new work would else take all
  * memory that comes free, and no result would get in.
  */
 export const SWAP: string = `${LOOK} local expected, next, purgeAtMs, untilMs, rank = unpack(ARGV)
 if (version or '') ~= expected or tonumber(now) > tonumber(untilMs) then ${NOT_ON_REPLICA} ${SMALL_ROW} end
-if rank == 'begun' then redis.pcall(${NO_CHANGE}) end
+if row and rank == 'begun' then redis.pcall(${NO_CHANGE}) end
 if purgeAtMs == '' then redis.call('SET', key, next)
 else redis.call('SET', key, next, 'PX', string.format('%.0f', math.max(purgeAtMs - now, 1))) end
 return {ARGV[#ARGV], now, 1}`

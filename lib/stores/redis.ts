@@ -239,6 +239,6 @@ function failure(error: unknown): AlonceError {
   // It may pass: after a failover, the next connection leads to the new primary.
   if (message.startsWith('MOVED ')) return new AlonceError('STORE_NOT_FOUND', `Redis: ${message}`, { cause, retryAfterMs: 1000 })
   // Redis begins its refusals with a word in capitals: OOM, READONLY, LOADING. Then the script has written nothing.
-  // But ERR is also how a proxy tells that it has given up on the answer.
-  return unanswered('redis', cause, !/^(?!ERR )[A-Z]+ /.test(message))
+  // But ERR is also how a proxy tells that it has given up on the answer. Before version 7, a script's OOM stands behind one.
+  return unanswered('redis', cause, !/^(?!ERR )[A-Z]+ | -OOM /.test(message))
 }

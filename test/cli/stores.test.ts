@@ -509,6 +509,20 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
+  test.skipIf(serverMissing('redis'))('Redis: a full one tells that to run, and has its fences raised', async () => {
+    const redis = await startRedis([])
+    const admin = new Redis(redis.url)
+    onTestFinished(() => admin.quit().then(() => redis.stop()))
+    const run = (...args: readonly string[]) => type({ ALONCE_URL: redis.url }, ...args)
+    await run('run', 'job', '--', 'true')
+    await admin.config('SET', 'maxmemory', '1')
+    expect.soft((await run('run', 'job', '--', 'true')).err).toContain('OOM')
+    expect(await run('fences', 'raise', '--yes', '--json')).toMatchObject({
+      status: 0,
+      out: expect.stringContaining('"records":1'),
+    })
+  })
+
   test('Redis: a default user without SELECT, for which 7.4 loads records into another database', async () => {
     const sendCommand = async (parts: string[]) =>
       parts[0] === 'INFO' ? 'redis_version:7.4.7\naof_enabled:1' : parts.includes('SELECT') ? 'no permissions' : 'OK'

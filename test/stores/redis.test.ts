@@ -325,6 +325,8 @@ describe.skipIf(missing).each(Object.entries(clients))('Redis through %s', (name
     await admin.config('SET', 'maxmemory', '1')
     const refused = { code: 'STORE_UNAVAILABLE', maybeApplied: false, cause: { message: expect.stringMatching(/^OOM/) } }
     await expect(rows.swap('memory', undefined, { ...row(Date.now()), untilMs: EVER })).rejects.toMatchObject(refused)
+    // As when an acquire is taken back.
+    await expect(rows.swap('memory', undefined, { ...row(1), untilMs: EVER, isBegun: true })).rejects.toMatchObject(refused)
     await admin.config('SET', 'maxmemory', '0')
     expect(await rows.load('memory')).toMatchObject({ row: undefined })
   })
@@ -397,6 +399,13 @@ test.skipIf(missing)(
     expect(await options.store.read(lockKey('moved'))).toMatchObject({ kind: 'lock' })
   },
 )
+
+test('a full Redis 6 has written nothing, though its refusal begins with ERR', async () => {
+  const said =
+    "ERR Error running script (call to f_0): @user_script:9: @user_script: 9: -OOM command not allowed when used memory > 'maxmemory'."
+  const rows = redisRows({ client: { sendCommand: () => Promise.reject(new Error(said)) } })
+  await expect(rows.swap('k', undefined, { ...row(1), untilMs: EVER })).rejects.toMatchObject({ maybeApplied: false })
+})
 
 test('I8 a write whose answer twemproxy has given up on may have been applied', async () => {
   const client = { sendCommand: () => Promise.reject(new Error('ERR Connection timed out')) }

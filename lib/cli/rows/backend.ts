@@ -54,7 +54,9 @@ export function rowsBackend({ store, rows: silent, name, diagnose, close }: Open
 /** An application tries again later. A person wants to know the reason. */
 function forOperators(error: unknown, name: string): unknown {
   if (!isAlonceError(error, 'STORE_UNAVAILABLE') || !error.cause) return error
-  const { cause, maybeApplied } = error
+  const { maybeApplied } = error
+  // A call's error holds that of its last request.
+  const cause = (isAlonceError(error.cause) && error.cause.cause) || error.cause
   return new AlonceError('STORE_UNAVAILABLE', `${whyUnanswered(cause, name)} Check the URL and the network.`, {
     cause,
     maybeApplied,
@@ -129,8 +131,8 @@ async function raise(rows: Rows, { key, ...first }: ListedRows['rows'][number], 
     // Who reconciles is told the fence that the attempt had.
     const held = record.kind === 'once' && record.hold ? { crashed: crashedIn(record) } : {}
     const next = rowOf({ ...record, ...held, fence: fence as AlonceRecord['fence'], version })
-    // A fence may rise late, too.
-    const answer = await rows.swap(key, row.version, { ...next, untilMs: Number.MAX_SAFE_INTEGER })
+    // A fence may rise late, too, and must before a full server has room for new work again.
+    const answer = await rows.swap(key, row.version, { ...next, untilMs: Number.MAX_SAFE_INTEGER, isBegun: true })
     if (answer.applied === true) return true
     if (answer.row?.version === row.version) {
       if (pauses++ === 0) emitWarning(`alonce: waiting for ${key}. If an open transaction has locked it, end that one.`)
