@@ -552,6 +552,26 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(paid).toEqual(given.paid)
   })
 
+  test.each([
+    { by: 'its id', transfers: 1 },
+    { by: 'a downstream key of the job', transfers: 2 },
+  ])('docs/guides/locks.md: an open invoice that is keyed by $by gets $transfers in two nights', async ({ by, transfers }) => {
+    const s = await stage(backend)
+    const own = options(s.actor())
+    const provider = new Set<string>()
+    const pay = (key: string) =>
+      withIdempotency({ ...own, operation: 'pay', key, retainMs: 9 * DAY_MS }, ({ downstreamKey }) => {
+        provider.add(downstreamKey('transfer'))
+        throw new Error('its answer is lost')
+      })
+    for (const night of ['01-16', '01-17']) {
+      const job = withIdempotency({ ...own, key: night }, (run) => pay(by === 'its id' ? 'i7' : run.downstreamKey('i7')))
+      await expect(s.world.run(job)).rejects.toThrow('is lost')
+      await s.world.advance(DAY_MS)
+    }
+    expect(provider.size).toBe(transfers)
+  })
+
   test.each(['', 'x'.repeat(129), undefined, 'cut 🎁'.slice(0, 5)])(
     'the name %j is CONFIG_INVALID, and nothing runs',
     async (name) => {
