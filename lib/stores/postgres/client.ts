@@ -251,7 +251,7 @@ const LASTING: readonly (readonly [RegExp, ErrorCode, string])[] = [
   [/^(42P01|3F000)$/, 'STORE_NOT_FOUND', 'Name the table that has your records (?table=). For a new store: alonce table create'],
   [/^3D000$/, 'STORE_NOT_FOUND', 'Create the database, or correct its name.'],
   [/^(28...|42501)$/, 'STORE_DENIED', 'Check the login. The role needs SELECT, INSERT, UPDATE and DELETE on the table.'],
-  [/^(42...|0A000|23502)$/, 'STORE_SCHEMA', 'The table is not one of Alonce, or of another version.'],
+  [/^(42...|0A000)$/, 'STORE_SCHEMA', 'The table is not one of Alonce, or of another version.'],
 ]
 /**
  * It said itself that the statement has no effect. Not so when the connection or the server went down: it may have committed before.

@@ -460,13 +460,6 @@ else
       const astray = new pg.Pool({ connectionString: url.href })
       await expect(postgresRows({ client: astray }).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
       await Promise.all([stranger.end(), astray.end()])
-      await pool.query(
-        `CREATE TABLE ${name}_strict (LIKE ${name} INCLUDING ALL); ALTER TABLE ${name}_strict ALTER purge_at SET NOT NULL`,
-      )
-      const held = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
-      await expect(postgresRows({ client: pool, table: `${name}_strict` }).swap('k', undefined, held)).rejects.toMatchObject({
-        code: 'STORE_SCHEMA',
-      })
       await pool.query(`CREATE TABLE ${name}_other (key text, value int)`)
       await expect(postgresRows({ client: pool, table: `${name}_other` }).load('k')).rejects.toMatchObject({
         code: 'STORE_SCHEMA',
