@@ -6,6 +6,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceError, acquireLock, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
+import type { RecordKey } from '../../lib/records/record.ts'
 import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type SqliteRows, type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
@@ -435,4 +436,17 @@ test('a log that one large result has grown gives its room back, which the file 
   await rows.swap('small', undefined, { ...row(1), untilMs: EVER })
   expect(statSync(`${path}-wal`).size).toBeLessThan(5_000_000)
   rows.close()
+})
+
+test('I33 taking back what was never granted is no begun work, unless the record is its own', async () => {
+  using database = new DatabaseSync(':memory:')
+  const rows = new FileRows(database)
+  const [store, swap] = [rowStore(rows), vi.spyOn(rows, 'swap')]
+  const operation = { key: 'once/pay/1' as RecordKey, owner: 'A', retainMs: 1000 }
+  const back = { ...operation, type: 'once.abandon', unanswered: true, pending: true } as const
+  await store.execute({ type: 'lock.release', key: lockKey('order'), owner: 'A', pending: true })
+  await store.execute({ ...back, key: 'once/pay/2' as RecordKey })
+  await store.execute({ ...operation, type: 'once.begin', leaseMs: 1000, hold: true })
+  await store.execute(back)
+  expect(swap.mock.calls.map(([, , { isBegun }]) => isBegun)).toEqual([false, false, false, true])
 })

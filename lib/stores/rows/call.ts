@@ -6,7 +6,7 @@ import { Call, HELD_UP_MS } from '../call.ts'
 import type { ServerClock } from '../server-clock.ts'
 import type { Activity } from './activity.ts'
 import { type Backlog, type Entry, PROBE_MS, type Rank, type Request } from './backlog.ts'
-import { LARGE_BODY, MIN_CHARS_PER_MS, type Row, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
+import { LARGE_BODY, MIN_CHARS_PER_MS, type NextRow, type Rows, type Seen, type Swapped, unanswered } from './rows.ts'
 import { MAX_TURN_MS } from './turns.ts'
 
 export interface Connection {
@@ -152,7 +152,7 @@ export class RowsCall {
     return this.ask((rows) => rows.load(key)).then(({ row, now }) => ({ ...answer, row, now }))
   }
 
-  async swap(key: string, version: number | undefined, next: Row): Promise<Swapped> {
+  async swap(key: string, version: number | undefined, next: Omit<NextRow, 'untilMs'>): Promise<Swapped> {
     const isFirstUpload = this.#transferMs === 0 && next.body.length > LARGE_BODY
     if (isFirstUpload) {
       this.#transferMs = next.body.length / MIN_CHARS_PER_MS
@@ -162,8 +162,7 @@ export class RowsCall {
       const { latest } = this.#connection.clock.read(this.#call.at)
       // A request that is answered in time is never too late, even if the clocks drift.
       const untilMs = Math.ceil(latest + this.#patienceMs + 2 * HELD_UP_MS)
-      const isBegun = this.rank !== 'new'
-      const asked = this.ask((rows) => rows.swap(key, version, { ...next, untilMs, isBegun }), next.body.length)
+      const asked = this.ask((rows) => rows.swap(key, version, { ...next, untilMs }), next.body.length)
       if (isFirstUpload && !this.#call.resent) this.#connection.activity.note(asked)
       const answer = await asked
       if (answer.applied === 'unknown') this.doubt()

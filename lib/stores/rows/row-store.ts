@@ -66,6 +66,13 @@ function rankOf(command: Command): Rank {
   return OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered) ? 'new' : 'begun'
 }
 
+/** Taking back what was never granted is no such work: it would keep room from that. A lock that stays ends by itself, a hold does not. */
+function isBegun(command: Command, record: AlonceRecord | undefined): boolean {
+  if (command.type === 'lock.release') return !command.pending
+  if (command.type === 'once.abandon') return record?.kind === 'once' && record.owner === command.owner
+  return !OPENING.has(command.type)
+}
+
 class RowStore implements Store {
   readonly name: string
   readonly capabilities: Capabilities
@@ -164,7 +171,8 @@ class RowStore implements Store {
         if (record && record !== known.record) {
           // Every other try goes alone: the database may refuse one of the steps.
           joint = failures % 2 === 0 ? this.#steps.join(call, record, moment) : { record, replies: [] }
-          const answer = await call.swap(key, known.record?.version, this.#rowOf(joint, command))
+          const next = { ...this.#rowOf(joint, command), isBegun: isBegun(command, known.record) }
+          const answer = await call.swap(key, known.record?.version, next)
           if (answer.applied === true) {
             this.#seen.remember(command, joint.record)
             this.#steps.written(joint)
