@@ -34,7 +34,7 @@ type WithOperation = Request['context'] & { alonce: { operation: Operation } }
  * `makeIdempotent` around the handler is the first choice: it sees every end of the handler. middy skips a middleware's end
  * when a later one answers early or for it. So put this last in the chain, and give middy an `aloncePlugin()`: without one,
  * such an answer leaves the operation in progress until its lease ends. After middy's early time-out it stays so, because the
- * handler still runs; without the plugin, only if no later `onError` has replaced that error. Outside of Lambda, set `timeoutMs`: without it such a lease is renewed for ever.
+ * handler still runs. Outside of Lambda, set `timeoutMs`: without it such a lease is renewed for ever.
  * A `timeoutEarlyResponse` of your own goes into `aloncePlugin({ timeoutEarlyResponse })`:
  * without that, middy hides it, and its answer would be taken for the handler's.
  *
@@ -117,7 +117,7 @@ type With<Handle> = Request['context'] & { alonce: { lock: Handle } }
  * `makeLocked` around the handler is the first choice: it sees every end of the handler. middy skips a middleware's end when a
  * later one answers early or for it. So put this last in the chain, and give middy an `aloncePlugin()`: without one, such an
  * answer leaves the lock held until its lease ends. After middy's early time-out it is held until then, because the handler still
- * runs; without the plugin, only if no later `onError` has replaced that error. Outside of Lambda, set `timeoutMs`: without it such a lease is renewed for ever.
+ * runs. Outside of Lambda, set `timeoutMs`: without it such a lease is renewed for ever.
  *
  * With `onHeld: 'skip'` a lock that is held is answered early with `undefined`. With `onStoreUnavailable: 'run-unprotected'` the
  * handle is `undefined` when the store could not be reached.

@@ -3,6 +3,7 @@ import { callable, readable, synchronous } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { callHook, isPromise, unrejected } from '../../events.ts'
 import {
+  define,
   detachContext,
   type Ending,
   endAll,
@@ -164,27 +165,6 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
       // A middleware that clears the error has handled it; the handler has failed all the same. Beside a response there was none to clear.
       if (unwrapped || request.response === undefined) trace.failure = { error: unwrapped ?? trace.failure?.error }
       return unwrapped
-    },
-  })
-}
-
-interface Watched {
-  readonly initial: unknown
-  readonly onGet?: () => void
-  readonly onSet?: (value: unknown) => unknown
-}
-
-function define(request: MiddyRequest, name: string, { initial, onGet, onSet }: Watched): void {
-  let current = initial
-  Object.defineProperty(request, name, {
-    enumerable: true,
-    configurable: true,
-    get: () => {
-      onGet?.()
-      return current
-    },
-    set: (value: unknown) => {
-      current = onSet ? onSet(value) : value
     },
   })
 }

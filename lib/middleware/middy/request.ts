@@ -53,6 +53,8 @@ interface Registry {
   /** In the order in which it was taken. */
   readonly taken: Taken[]
   trace: Trace | undefined
+  /** Without the plugin: whether `error` has been middy's time-out, since the first thing was taken. */
+  hasTimedOut?: boolean
   handles: Handles | undefined
   /** A copy of another request's, which the context shows until this one has its own. */
   borrowed?: Handles
@@ -78,7 +80,39 @@ export function registryOf(request: MiddyRequest): Registry {
 }
 
 export function take(request: MiddyRequest, taken: Taken): void {
-  registryOf(request).taken.push(taken)
+  const registry = registryOf(request)
+  registry.taken.push(taken)
+  if (registry.trace || registry.hasTimedOut !== undefined) return
+  registry.hasTimedOut = false
+  // The `onError` of a later middleware comes before ours, and may put another error in its place.
+  define(request, 'error', {
+    initial: request.error,
+    onSet: (error) => {
+      registry.hasTimedOut ||= isMiddysTimeout(error)
+      return error
+    },
+  })
+}
+
+interface Watched {
+  readonly initial: unknown
+  readonly onGet?: () => void
+  readonly onSet?: (value: unknown) => unknown
+}
+
+export function define(request: MiddyRequest, name: string, { initial, onGet, onSet }: Watched): void {
+  let current = initial
+  Object.defineProperty(request, name, {
+    enumerable: true,
+    configurable: true,
+    get: () => {
+      onGet?.()
+      return current
+    },
+    set: (value: unknown) => {
+      current = onSet ? onSet(value) : value
+    },
+  })
 }
 
 /**
@@ -151,7 +185,8 @@ async function cleanUpPowertools(request: MiddyRequest): Promise<void> {
 
 /** Whether middy gave up waiting: the handler is at work, and may yet do all that it was to do. */
 export function isStillRunning(request: MiddyRequest): boolean {
-  return registryOf(request).trace?.timedOut === true || isMiddysTimeout(request.error)
+  const { trace, hasTimedOut } = registryOf(request)
+  return trace?.timedOut || hasTimedOut || isMiddysTimeout(request.error)
 }
 
 /** How deep a cause may lie: nobody wraps an error more often. */

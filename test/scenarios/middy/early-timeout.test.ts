@@ -91,7 +91,10 @@ describe.each(hosts)('middy’s early time-out on $name under middy $major', (ho
     await expectLeftToTheLease(s)
   })
 
-  test('with the plugin it is recognised even when an inner onError puts another error in its place', async () => {
+  test.each([
+    ['with', aloncePlugin],
+    ['without', () => ({})],
+  ])('L2 %s the plugin it is recognised even when an inner onError puts another error in its place', async (_with, plugin) => {
     const s = await open(host)
     const { context, timeIsUp } = invocation(INVOCATION_MS)
     const replacing = {
@@ -100,7 +103,7 @@ describe.each(hosts)('middy’s early time-out on $name under middy $major', (ho
       },
     }
     const handler = s
-      .middy(aloncePlugin())
+      .middy(plugin())
       .use(locked(s.alone))
       .use(idempotent(s.once))
       .use(replacing)
