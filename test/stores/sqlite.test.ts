@@ -450,3 +450,12 @@ test('I33 taking back what was never granted is no begun work, unless the record
   await store.execute(back)
   expect(swap.mock.calls.map(([, , { isBegun }]) => isBegun)).toEqual([false, false, false, true])
 })
+
+test.each([{}, { mode: 'shared' } as const])('I33 so is the release of a lock %o whose acquire was sent twice', async (how) => {
+  using database = new DatabaseSync(':memory:')
+  const rows = new FileRows(database)
+  const [store, swap] = [rowStore(rows), vi.spyOn(rows, 'swap')]
+  await using lock = await acquireLock({ store, key: 'order', ...how })
+  await store.execute({ type: 'lock.release', key: lockKey('order'), owner: lock.owner, pending: true })
+  expect(swap.mock.calls.map(([, , { isBegun }]) => isBegun)).toEqual([false, true])
+})

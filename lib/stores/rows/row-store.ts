@@ -66,12 +66,14 @@ function rankOf(command: Command): Rank {
   return OPENING.has(command.type) || (command.type === 'once.abandon' && command.unanswered) ? 'new' : 'begun'
 }
 
-/** Taking back what was never granted is no such work: it would keep room from that. A lock that stays ends by itself, a hold does not. */
+/** Taking back what was never granted is no such work: it would keep room from that. Only the record tells, which a rank can't wait for. */
 function isBegun(command: Command, record: AlonceRecord | undefined): boolean {
-  if (command.type === 'lock.release') return !command.pending
-  if (command.type === 'once.abandon') return record?.kind === 'once' && record.owner === command.owner
-  return !OPENING.has(command.type)
+  const isWithdrawal = command.type === 'once.abandon' || (command.type === 'lock.release' && command.pending)
+  return isWithdrawal ? record !== undefined && isOwnedBy(record, command.owner) : !OPENING.has(command.type)
 }
+
+const isOwnedBy = (record: AlonceRecord, owner: string): boolean =>
+  record.kind === 'once' ? record.owner === owner : record.holder?.owner === owner || owner in (record.pool?.members ?? {})
 
 class RowStore implements Store {
   readonly name: string
