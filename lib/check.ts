@@ -116,7 +116,11 @@ export function refuseGenerator(value: unknown): void {
 }
 
 const hasLazy = (value: unknown): boolean =>
-  Array.isArray(value) && value.some((one) => Object(one) === one && (isGeneratorObject(one) || isLazy(one) || hasLazy(one)))
+  hasItem(value, (one) => Object(one) === one && (isGeneratorObject(one) || isLazy(one as object) || hasLazy(one)))
+
+/** `some` looks at each hole, and one field of a form, `x[4000000000]`, makes an array with enough of them for minutes. */
+export const hasItem = (value: unknown, test: (item: unknown) => boolean): boolean =>
+  Array.isArray(value) && (value.length > 1e6 ? Object.values(value) : value).some(test)
 
 /**
  * Compilers make a plain object of an async generator. An `Observable` that is under way counts too: it tells only a subscriber of its

@@ -57,7 +57,7 @@ class Handle implements OwnedOperation {
       })
     this.checkpoint = (name, fn) => attempt.checkpoints.take(name, fn)
     this.transact = (items, result) => attempt.transact(items, result)
-    this.complete = (result, { within }) => attempt.completeWithin(within, result)
+    this.complete = (result, options) => attempt.completeWithin(options?.within, result)
     this[LEASE] = lease
     this[IS_AT_WORK] = () => attempt.isAtWork
     Object.defineProperty(this, 'signal', SIGNAL)

@@ -111,7 +111,7 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   if (typeof value === 'number') checkNumber(value)
   if (typeof value === 'string') checkText(value)
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return itemsOf(value)
+  if (Array.isArray(value) && !hasGetters(value)) return itemsOf(value)
   if (given instanceof Promise) given.catch(() => undefined)
   if (isPromise(value) || isPromise(given)) throw unfit('is a promise: it must be there at once')
   if (isHollow(value) || Symbol.iterator in value || hasGetters(value))

@@ -1,5 +1,5 @@
 import type { AsyncLocalStorage } from 'node:async_hooks'
-import { hasMethod, hasRun, readable, refuseGenerator } from '../check.ts'
+import { hasItem, hasMethod, hasRun, readable, refuseGenerator } from '../check.ts'
 import { AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
 import { keepingAlive } from '../runtime.ts'
@@ -141,7 +141,7 @@ export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
   return Promise.all(all) as Promise<Awaited<R>>
 }
 
-const isPending = (value: unknown): boolean => Array.isArray(value) && value.some((one) => isPromise(one) || isPending(one))
+const isPending = (value: unknown): boolean => hasItem(value, (one) => isPromise(one) || isPending(one))
 
 /** Each value of Effect has a `pipe` too. `bodyUsed` is not read: the lazy response of Hono’s adapter would rebuild itself. */
 const isBody = (value: object): boolean =>

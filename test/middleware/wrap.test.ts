@@ -68,6 +68,14 @@ describe('what a function has begun is at its end when its lock is,', () => {
     expect(log.indexOf('a ends')).toBeLessThan(log.lastIndexOf('b begins'))
   })
 
+  test('a sparse array is not walked hole by hole, which would block the process until its leases end', async () => {
+    let looks = 0
+    const has = (list: string[], name: string | symbol) => ++looks > 0 && Reflect.has(list, name)
+    const items = new Proxy<string[]>(Object.assign([], { 2000000: 'a' }), { has })
+    expect((await withLock({ store: memoryStore(), key: 'cart' }, () => items)) === items).toBe(true)
+    expect(looks).toBeLessThan(100)
+  })
+
   test('and duplicates of an operation get the values', async () => {
     const pay = makeIdempotent((id: string) => [1, 2].map(async (part) => `${id}/${part}`), options())
     expect([await pay('p1'), await pay('p1')]).toEqual(Array(2).fill(['p1/1', 'p1/2']))

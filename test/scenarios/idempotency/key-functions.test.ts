@@ -40,6 +40,13 @@ test('a fingerprint may not hide members in an array, but may be a match', async
   await expect(pay(Object.assign(['voucher'], { cents: 5 }))).rejects.toMatchObject({ code: 'KEY_INVALID' })
   await expect(pay({ byEan: Object.assign([], { 17: 1, 4006381333931: 5 }) })).rejects.toMatchObject({ code: 'KEY_INVALID' })
   await expect(pay(Object.assign([1], { '-1': 5 }))).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  class Cart extends Array {
+    readonly #cents = 5
+    get cents(): number {
+      return this.#cents
+    }
+  }
+  await expect(pay(new Cart())).rejects.toMatchObject({ code: 'KEY_INVALID' })
   expect(await pay('5 EUR'.match(/\d+/))).toBe('paid')
 })
 

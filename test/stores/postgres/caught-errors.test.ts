@@ -61,6 +61,12 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
     expect(await call.catch(({ code }) => code)).toBe(told)
   })
 
+  test('I34 complete without a transaction says what it needs', async () => {
+    const { options } = await setUp()
+    const call = withIdempotency({ ...options, key: 'p1' }, (operation) => operation.complete('paid', undefined as never))
+    await expect(call).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'within' })
+  })
+
   test('I34 a transaction of a client that capitalizes its columns completes and guards', async () => {
     const { options } = await setUp()
     const sql = postgres(serverUrl('postgres'), { transform: postgres.pascal })
