@@ -125,4 +125,4 @@ const isContext = (value: unknown): value is ClassMethodDecoratorContext | { rea
   typeof value === 'object' && value !== null && 'kind' in value
 
 const misplaced = (name: string, kind: string): Error =>
-  configInvalid(name, `decorates methods, and this is a ${kind}. Put it on an async method.`)
+  configInvalid(name, `decorates methods, and no ${kind}. Put it on an async method, below a decorator that binds it.`)

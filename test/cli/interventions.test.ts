@@ -186,8 +186,10 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     await cli.write(onceKey('pay', { key: 'k1' }), runningFor(-HOUR, { hold: true }))
     await cli.run('settle', 'pay', 'k1', '--result', '{"id":1}', ...WHY)
     await expect(call()).rejects.toThrow('{"statusCode":…,"body":"…"}')
-    await cli.run('settle', 'pay', 'k1', '--result', '{"statusCode":201,"body":"{\\"id\\":1}"}', '--again', ...WHY)
+    const response = { statusCode: 201, headers: { 'content-type': 'application/json' }, body: '{"id":1}' }
+    await cli.run('settle', 'pay', 'k1', '--result', JSON.stringify(response), '--again', ...WHY)
     const answer = await call()
+    expect(answer.headers.get('content-type')).toBe('application/json')
     expect([answer.status, await answer.json()]).toEqual([201, { id: 1 }])
   })
 
