@@ -502,7 +502,8 @@ describe('doctor finds what is wrong', () => {
           command === lost ? Promise.reject(error) : command === 'INFO' ? info : ''
         return redisFindings({ client: { sendCommand } } as never)
       }
-      await expect(findingsWith(new Error('Connection is closed.'))).rejects.toThrow('closed')
+      for (const said of ['Connection is closed.', 'ERR Connection timed out', 'ERR Broken pipe'])
+        await expect(findingsWith(new Error(said))).rejects.toThrow(said)
       expect(await findingsWith(new Error('ERR unknown command'))).toContainEqual(
         expect.objectContaining({ check: 'redis.server' }),
       )

@@ -17,8 +17,11 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
   return [...all, ...fullMemory(info), ...(await defaultUser(redis, info)), ...(await permissions(redis))]
 }
 
-/** The server's own errors begin with a word in capitals. A lost answer must not pass for one: the check would be left out. */
-const isRefusal = (error: unknown): boolean => /^[A-Z]{3,} /.test(Object(error).message)
+/**
+ * The server's own errors begin with a word in capitals. A lost answer must not pass for one: the check would be left out. A proxy such as
+ * twemproxy tells one by `ERR` and the system's text.
+ */
+const isRefusal = (error: unknown): boolean => /^(?!ERR (Connection|Broken pipe))[A-Z]{3,} /.test(Object(error).message)
 
 const ifRefused =
   <T>(instead: T) =>
