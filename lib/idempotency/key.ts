@@ -139,8 +139,9 @@ const bare = (value: unknown): unknown =>
 
 /** Those of a class are no part of its instance's JSON. Private fields aren't either, and can't be seen. */
 function hasGetters(value: object): boolean {
-  if (isPlain(value)) return false
   const prototype: object = Object.getPrototypeOf(value)
+  // That of all arrays is one itself, and core-js gives it getters.
+  if (isPlain(value) || Array.isArray(prototype)) return false
   return Object.values(Object.getOwnPropertyDescriptors(prototype)).some(({ get }) => get) || hasGetters(prototype)
 }
 

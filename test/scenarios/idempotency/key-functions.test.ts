@@ -1,3 +1,4 @@
+import { runInNewContext } from 'node:vm'
 import middy from '@middy/core'
 import { acquireLock, makeLocked, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
@@ -48,6 +49,11 @@ test('a fingerprint may not hide members in an array, but may be a match', async
   }
   await expect(pay(new Cart())).rejects.toMatchObject({ code: 'KEY_INVALID' })
   expect(await pay('5 EUR'.match(/\d+/))).toBe('paid')
+})
+
+test('a getter that a polyfill has given to all arrays, as core-js does, hides nothing', async () => {
+  const list = runInNewContext('Object.defineProperty(Array.prototype, "lastItem", { get() {} }); [5]')
+  expect(await withIdempotency({ ...once(), key: 1, fingerprint: () => list }, () => 'paid')).toBe('paid')
 })
 
 test('a form’s field `x[1000000]` is refused before its holes are walked; `x[1]` is not', async () => {
