@@ -381,7 +381,7 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     await closed
   })
 
-  test('pg leaves no half login on the server when it has no password: they would take all its connections', async () => {
+  async function askingForPassword() {
     const askForScram = Buffer.from('R\0\0\0\x17\0\0\0\x0aSCRAM-SHA-256\0\0', 'latin1')
     const challenge = Buffer.from('R\0\0\0\x09\0\0\0\x0br', 'latin1')
     const sockets: Socket[] = []
@@ -389,9 +389,31 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
       sockets.push(socket.once('data', () => socket.write(challenge)))
       socket.write(askForScram)
     })
+    return { url, closed: () => sockets.map(({ closed }) => closed) }
+  }
+
+  test('pg leaves no half login on the server when it has no password: they would take all its connections', async () => {
+    const { url, closed } = await askingForPassword()
     const ask = await askerOf(withPg, url.href, 60_000)
     await expect(ask('SELECT 1')).rejects.toThrow('password')
-    await expect.poll(() => sockets.map(({ closed }) => closed)).toEqual([true])
+    await expect.poll(closed).toEqual([true])
+  })
+
+  class OwnPool extends Pool {
+    override connect(): never {
+      return super.connect() as never
+    }
+  }
+
+  test.each([
+    ['pool', Pool],
+    ['pool with a connect of its own', OwnPool],
+  ])('I11 nor does your %s when its password function fails, for calls that wait too', async (_, Made) => {
+    const { url, closed } = await askingForPassword()
+    const password = () => Promise.reject(new Error('the vault is away'))
+    const ask = askOf(new Made({ host: url.hostname, port: Number(url.port), password, max: 2 }))
+    await Promise.all([1, 2, 3, 4, 5].map(() => expect(ask('SELECT 1', [])).rejects.toThrow('vault')))
+    await expect.poll(closed).toEqual(Array(5).fill(true))
   })
 })
 

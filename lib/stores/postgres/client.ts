@@ -1,4 +1,5 @@
 import { isProxy } from 'node:util/types'
+import { readable } from '../../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
 import { wasConnected } from '../call.ts'
 import { refusedRow, transactionOpen, unanswered } from '../rows/rows.ts'
@@ -41,8 +42,16 @@ interface Borrowed extends Connection {
 
 interface Pool {
   readonly options?: { readonly pipeline?: unknown }
+  readonly _clients?: readonly Login[]
   connect(): Promise<Borrowed>
   connect(callback: (error: unknown, connection: Borrowed) => void): void
+}
+
+/** What `pg` keeps to itself of a client. */
+interface Login {
+  readonly _connecting?: boolean
+  readonly _connectionError?: boolean
+  readonly connection?: { readonly stream?: { destroy?(): unknown } }
 }
 
 const isPool = (client: object): client is Pool => 'totalCount' in client && 'connect' in client
@@ -121,7 +130,12 @@ export const isFromReplica = (answer: Answer | undefined): boolean => answer?.['
 
 /** As `pool.query` does it, which does not say who has answered. After an error the pool closes the connection. */
 async function askPool(pool: Pool, text: string, values: Value[]): Promise<readonly Answer[]> {
-  const connection = await borrow(pool)
+  const borrowing = borrow(pool)
+  watchLogins(pool)
+  const connection = await borrowing.catch((error: unknown) => {
+    watchLogins(pool)
+    throw error
+  })
   let failure: unknown
   try {
     const answers = await askAlone(connection, text, values)
@@ -156,6 +170,22 @@ function borrow(pool: Pool): Promise<Borrowed> {
 }
 
 const ignore = (): void => undefined
+
+const logins = new WeakMap<Pool, readonly Login[]>()
+
+/**
+ * The pool forgets a login that has failed on our side, as when `password` throws, and leaves its socket open. The server waits a minute
+ * for each, and our tries would soon take all its connections.
+ */
+function watchLogins(pool: Pool): void {
+  const known = new Set([...(logins.get(pool) ?? []), ...(readable(() => pool._clients) ?? [])])
+  const begun = [...known].filter((login) => login._connecting)
+  for (const login of begun) if (login._connectionError) login.connection?.stream?.destroy?.()
+  logins.set(
+    pool,
+    begun.filter((login) => !login._connectionError),
+  )
+}
 
 const statuses = new WeakMap<Connection, string | undefined>()
 
