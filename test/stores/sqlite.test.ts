@@ -6,7 +6,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceError, acquireLock, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
-import type { RecordKey } from '../../lib/records/record.ts'
+import type { LockRecord, RecordKey } from '../../lib/records/record.ts'
 import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type SqliteRows, type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
@@ -449,6 +449,22 @@ test('I33 taking back what was never granted is no begun work, unless the record
   await store.execute({ ...operation, type: 'once.begin', leaseMs: 1000, hold: true })
   await store.execute(back)
   expect(swap.mock.calls.map(([, , { isBegun }]) => isBegun)).toEqual([false, false, false, true])
+})
+
+test('I33 and the withdrawal of a waiter, to whom the lock would else be handed', async () => {
+  using database = new DatabaseSync(':memory:')
+  const rows = new FileRows(database)
+  const [store, swap] = [rowStore(rows), vi.spyOn(rows, 'swap')]
+  await using _held = await acquireLock({ store, key: 'order', fair: true })
+  const stop = new AbortController()
+  const waiting = acquireLock({ store, key: 'order', fair: true, signal: stop.signal }).catch(() => undefined)
+  await expect.poll(() => swap.mock.calls.length).toBe(2)
+  const { queue } = (await store.read(lockKey('order'))) as LockRecord
+  await store.execute({ type: 'lock.release', key: lockKey('order'), owner: String(queue?.[0]?.owner), pending: true })
+  const isBegun = swap.mock.lastCall?.[2].isBegun
+  stop.abort()
+  await waiting
+  expect(isBegun).toBe(true)
 })
 
 test.each([{}, { mode: 'shared' } as const])('I33 so is the release of a lock %o whose acquire was sent twice', async (how) => {

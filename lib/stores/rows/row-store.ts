@@ -72,8 +72,11 @@ function isBegun(command: Command, record: AlonceRecord | undefined): boolean {
   return isWithdrawal ? record !== undefined && isOwnedBy(record, command.owner) : !OPENING.has(command.type)
 }
 
-const isOwnedBy = (record: AlonceRecord, owner: string): boolean =>
-  record.kind === 'once' ? record.owner === owner : record.holder?.owner === owner || owner in (record.pool?.members ?? {})
+function isOwnedBy(record: AlonceRecord, owner: string): boolean {
+  if (record.kind === 'once') return record.owner === owner
+  const { holder, pool, queue = [] } = record
+  return [holder, ...queue].some((one) => one?.owner === owner) || owner in (pool?.members ?? {})
+}
 
 class RowStore implements Store {
   readonly name: string
