@@ -146,6 +146,9 @@ const isObject = (value: unknown): value is { readonly [name: string]: unknown }
 export const hasMethod = (value: unknown, name: string): boolean =>
   isObject(value) && typeof readable(() => value[name]) === 'function'
 
+/** A mock, or the stub of a remote service, has every method. */
+const isKnownBy = (arg: unknown, method: string): boolean => hasMethod(arg, method) && !hasMethod(arg, 'alonce')
+
 /** What no entrance can protect, told by the arguments of a call: before anything runs. */
 export function checkCall(...args: readonly unknown[]): void {
   refuseDurable(args)
@@ -158,7 +161,7 @@ export function checkCall(...args: readonly unknown[]): void {
  */
 function refuseDurable(args: readonly unknown[]): void {
   const [event] = args
-  const isInside = args.some((arg) => hasMethod(arg, 'step') && hasMethod(arg, 'runInChildContext'))
+  const isInside = args.some((arg) => hasMethod(arg, 'step') && isKnownBy(arg, 'runInChildContext'))
   if (!isInside && !(isObject(event) && 'DurableExecutionArn' in event && 'CheckpointToken' in event)) return
   throw configInvalid(
     'fn',
@@ -208,7 +211,7 @@ export function refuseLateReply(fn: { readonly length: number }, [, reply]: read
  * nor would one that a held lock turns away.
  */
 export function refuseServerResponse(args: readonly unknown[], method = 'writeHead'): void {
-  if (args.some((arg) => hasMethod(arg, method)))
+  if (args.some((arg) => isKnownBy(arg, method)))
     throw configInvalid(
       'fn',
       'answers through a web server’s response, which can’t be stored. Use fetchIdempotency of alonce/http, or wrap what it calls.',

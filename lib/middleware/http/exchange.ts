@@ -131,7 +131,10 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
       const items = snapshotOf(given)
       return offer('transact', result, async (kept) => attempt.transact(items, await kept))
     },
-    complete: (result, { within }) => offer('complete', result, (kept) => attempt.completeWithin(within, result, kept)),
+    complete: (result, options) => {
+      const within = options?.within
+      return offer('complete', result, (kept) => attempt.completeWithin(within, result, kept))
+    },
   }
   // Its body is read within the operation: the work may go on in there.
   const respond = async (): Promise<Judged & { readonly answer: A }> => {

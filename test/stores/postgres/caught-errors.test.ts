@@ -65,6 +65,9 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
     const { options } = await setUp()
     const call = withIdempotency({ ...options, key: 'p1' }, (operation) => operation.complete('paid', undefined as never))
     await expect(call).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'within' })
+    const pay = fetchIdempotency(() => currentOperation().complete(new Response(), undefined as never), options)
+    const answer = pay(new Request('https://example.com', { method: 'POST', headers: { 'Idempotency-Key': 'p2' } }))
+    await expect(answer).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'within' })
   })
 
   test('I34 a transaction of a client that capitalizes its columns completes and guards', async () => {
