@@ -338,6 +338,12 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
+  test.skipIf(serverMissing('postgres'))('PostgreSQL: a primary that is read-only, as some hosts make a full one', async () => {
+    const url = new URL(serverUrl('postgres'))
+    url.searchParams.set('options', '-c default_transaction_read_only=on')
+    expect(await wrongWith(url.href)).toMatchObject({ 'postgres.server': { severity: 'error' } })
+  })
+
   test.skipIf(serverMissing('pgbouncer'))('PostgreSQL: a pooler in session mode, and no other', async () => {
     const poolerAt = async (url: string) => (await wrongWith(url))['postgres.connections']
     const behind = async (mode: 'session' | 'transaction') => {

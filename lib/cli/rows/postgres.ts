@@ -71,6 +71,7 @@ const STRICTER = `SELECT min(remedy) FROM pg_attribute a, LATERAL (
 
 const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_recovery()::text AS replica, to_regclass($1)::text AS found,
   current_setting('fsync') AS fsync, current_setting('synchronous_commit') AS commits,
+  current_setting('transaction_read_only') AS readonly,
   (SELECT count(*) FROM pg_stat_replication WHERE sync_state IS DISTINCT FROM 'sync')::text AS followers,
   (SELECT count(*) FROM pg_stat_replication)::text AS connected,
   pg_has_role('pg_read_all_stats', 'USAGE')::text AS sees,
@@ -111,19 +112,20 @@ export async function postgresFindings({ client, table = 'alonce' }: Postgres): 
   return [...about, ...within]
 }
 
+function roleFinding({ version, replica, readonly }: Answer): Finding {
+  const [check, found] = ['postgres.server', `PostgreSQL ${version}`]
+  const refusing = (why: string, remedy: string): Finding => ({ check, severity: 'error', found: `${found}, ${why}`, remedy })
+  if (replica === 'true') return refusing('a replica: it refuses writes, and its reads are old', 'Name the primary in the URL.')
+  if (readonly === 'on')
+    return refusing('read-only', 'Turn default_transaction_read_only off. Some hosts turn it on when the disk is full.')
+  return { check, severity: 'ok', found }
+}
+
 function serverFindings(server: Answer): readonly Finding[] {
-  const { version, replica, fsync, commits } = server
-  const found = `PostgreSQL ${version}`
+  const { fsync, commits } = server
   const isDurable = fsync === 'on' && commits !== 'off'
   return [
-    replica === 'true'
-      ? {
-          check: 'postgres.server',
-          severity: 'error',
-          found: `${found}, a replica: it refuses writes, and its reads are old`,
-          remedy: 'Name the primary in the URL.',
-        }
-      : { check: 'postgres.server', severity: 'ok', found },
+    roleFinding(server),
     isDurable
       ? { check: 'postgres.durability', severity: 'ok', found: 'a commit is on disk before it is acknowledged' }
       : {
@@ -132,7 +134,7 @@ function serverFindings(server: Answer): readonly Finding[] {
           found: `${fsync === 'on' ? 'synchronous_commit' : 'fsync'} is off: a crash takes back the last commits, and a lock is granted twice`,
           remedy:
             fsync === 'on'
-              ? 'ALTER ROLE CURRENT_USER SET synchronous_commit = on; then restart the applications, whose connections keep the old one.'
+              ? 'ALTER ROLE CURRENT_USER SET synchronous_commit = on; then restart the applications, whose connections keep the old one. A later role needs it too.'
               : 'Set fsync = on in postgresql.conf.',
         },
     ...replicaFindings(server),
