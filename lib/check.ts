@@ -120,7 +120,7 @@ const hasLazy = (value: unknown): boolean =>
 
 /** `some` looks at each hole, and one field of a form, `x[4000000000]`, makes an array with enough of them for minutes. */
 export const hasItem = (value: unknown, test: (item: unknown) => boolean): boolean =>
-  Array.isArray(value) && (value.length > 1e6 ? Object.values(value) : value).some(test)
+  Array.isArray(value) && (value.length > 1e3 ? Object.values(value) : value).some(test)
 
 /**
  * Compilers make a plain object of an async generator. An `Observable` that is under way counts too: it tells only a subscriber of its

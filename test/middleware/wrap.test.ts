@@ -71,7 +71,7 @@ describe('what a function has begun is at its end when its lock is,', () => {
   test('a sparse array is not walked hole by hole, which would block the process until its leases end', async () => {
     let looks = 0
     const has = (list: string[], name: string | symbol) => ++looks > 0 && Reflect.has(list, name)
-    const items = new Proxy<string[]>(Object.assign([], { 2000000: 'a' }), { has })
+    const items = new Proxy<string[]>(Object.assign([], { 20000: 'a' }), { has })
     expect((await withLock({ store: memoryStore(), key: 'cart' }, () => items)) === items).toBe(true)
     expect(looks).toBeLessThan(100)
   })
