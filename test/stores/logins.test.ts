@@ -7,8 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Duplex } from 'node:stream'
 import { getCACertificates, setDefaultCACertificates, TLSSocket } from 'node:tls'
+import { queryObjects } from 'node:v8'
 import { postgresStore, postgresTable } from 'alonce/postgres'
-import { Pool } from 'pg'
+import { Client, Pool } from 'pg'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { lockKey } from '../../lib/records/key.ts'
 import { systemClock } from '../../lib/runtime.ts'
@@ -397,6 +398,15 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     const ask = await askerOf(withPg, url.href, 60_000)
     await expect(ask('SELECT 1')).rejects.toThrow('password')
     await expect.poll(closed).toEqual([true])
+  })
+
+  test('I11 logins that the server has ended are not kept in memory', async () => {
+    const url = await serving((socket) => socket.end())
+    class Counted extends Client {}
+    const ask = askOf(new Pool({ host: url.hostname, port: Number(url.port), Client: Counted }))
+    for (let call = 0; call < 30; call++) await ask('SELECT 1', []).catch(() => undefined)
+    expect(queryObjects(Counted, { format: 'count' })).toBeLessThan(10)
+    await expect(ask('SELECT 1', [])).rejects.toThrow('terminated')
   })
 
   class OwnPool extends Pool {

@@ -49,7 +49,6 @@ interface Pool {
 
 /** What `pg` keeps to itself of a client. */
 interface Login {
-  readonly _connecting?: boolean
   readonly _connectionError?: boolean
   readonly connection?: { readonly stream?: { destroy?(): unknown } }
 }
@@ -178,13 +177,8 @@ const logins = new WeakMap<Pool, readonly Login[]>()
  * for each, and our tries would soon take all its connections.
  */
 function watchLogins(pool: Pool): void {
-  const known = new Set([...(logins.get(pool) ?? []), ...(readable(() => pool._clients) ?? [])])
-  const begun = [...known].filter((login) => login._connecting)
-  for (const login of begun) if (login._connectionError) login.connection?.stream?.destroy?.()
-  logins.set(
-    pool,
-    begun.filter((login) => !login._connectionError),
-  )
+  for (const login of logins.get(pool) ?? []) if (login._connectionError) login.connection?.stream?.destroy?.()
+  logins.set(pool, [...(readable(() => pool._clients) ?? [])])
 }
 
 const statuses = new WeakMap<Connection, string | undefined>()
