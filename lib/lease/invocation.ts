@@ -1,4 +1,4 @@
-import { hasMethod } from '../check.ts'
+import { isKnownBy } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import type { ClockReading } from '../records/time.ts'
 import type { Clock } from '../runtime.ts'
@@ -15,7 +15,7 @@ export function findContext(args: readonly unknown[]): LambdaContext | undefined
   return args.find(isContext)
 }
 
-const isContext = (value: unknown): value is LambdaContext => hasMethod(value, 'getRemainingTimeInMillis')
+const isContext = (value: unknown): value is LambdaContext => isKnownBy(value, 'getRemainingTimeInMillis')
 
 /** Infinity where there is no context, or one that says nothing sensible. */
 function remainingMs(context: LambdaContext | undefined): number {

@@ -82,11 +82,13 @@ describe('what a function has begun is at its end when its lock is,', () => {
   })
 })
 
-test('an argument that has every method, as a mock or the stub of a service, is no durable context and no response', async () => {
-  const gateway = new Proxy({}, { get: (_, name) => (name === 'then' ? undefined : () => undefined) })
+test('an argument that has every method, as a mock or the stub of a service, is no context and no response', async () => {
+  const remote = vi.fn()
+  const gateway = new Proxy({}, { get: (_, name) => (name === 'then' ? undefined : remote) })
   const settle = async (id: string, _gateway: object) => id
   expect(await makeLocked(settle, { store: memoryStore(), key: 'accounts' })('a', gateway)).toBe('a')
   expect(await makeIdempotent(settle, options())('a', gateway)).toBe('a')
+  expect(remote).not.toHaveBeenCalled()
 })
 
 describe('a proxy that refuses unknown names, as the environment of envalid,', () => {
