@@ -117,7 +117,10 @@ function roleFinding({ version, replica, readonly }: Answer): Finding {
   const refusing = (why: string, remedy: string): Finding => ({ check, severity: 'error', found: `${found}, ${why}`, remedy })
   if (replica === 'true') return refusing('a replica: it refuses writes, and its reads are old', 'Name the primary in the URL.')
   if (readonly === 'on')
-    return refusing('read-only', 'Turn default_transaction_read_only off. Some hosts turn it on when the disk is full.')
+    return refusing(
+      'read-only',
+      'If it is a former primary, leave it so, and name the new one in the URL. Some hosts do this to a full disk.',
+    )
   return { check, severity: 'ok', found }
 }
 
