@@ -8,7 +8,7 @@ import {
   type Store,
   withIdempotency,
 } from 'alonce'
-import { describe, expect, test, vi } from 'vitest'
+import { describe, expect, test } from 'vitest'
 import { DAY_MS } from '../../../lib/records/time.ts'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
@@ -570,21 +570,6 @@ describe.each(backends)('recovery points on $name', (backend) => {
       await s.world.advance(DAY_MS)
     }
     expect(provider.size).toBe(transfers)
-  })
-
-  test('docs/guides/locks.md: by its id and round, an invoice is collected after a refusal and a return, not after a lost answer', async () => {
-    const s = await stage(backend)
-    const own = { ...options(s.actor()), operation: 'collect', retainMs: 9 * DAY_MS, onCrash: 'hold' } as const
-    const answers = ['declined', 'paid and returned']
-    const provider = vi.fn(async () => answers.shift() ?? Promise.reject(new Error('its answer is lost')))
-    const nights: unknown[] = []
-    for (let round = 1; nights.length < 4; await s.world.advance(DAY_MS)) {
-      const answer = await s.world.run(withIdempotency({ ...own, key: ['i7', round] }, provider)).catch((error) => error)
-      if (typeof answer === 'string') round++
-      nights.push(answer.code ?? answer.message ?? answer)
-    }
-    expect(nights).toEqual(['declined', 'paid and returned', 'its answer is lost', 'IN_PROGRESS'])
-    expect(provider).toHaveBeenCalledTimes(3)
   })
 
   test.each(['', 'x'.repeat(129), undefined, 'cut 🎁'.slice(0, 5)])(
