@@ -340,9 +340,22 @@ test('V1 tenants whose rows have the same key and version: a release of one free
 
 test('where tenants are kept apart, a duplicate leaves no copy of the running operation in memory', () => {
   const seen = new LastSeen(true)
-  const record = { kind: 'once', owner: 'a' } as AlonceRecord
+  const record = { kind: 'once', owner: 'a', checkpoints: {} } as AlonceRecord
   for (const owner of 'ab') seen.remember({ key, owner }, record)
   expect([...'ab'].map((owner) => seen.recall({ key, owner }))).toEqual([record, undefined])
+})
+
+test.each<[string, object]>([
+  ['the checkpoints of failed operations', { kind: 'once', checkpoints: { quote: 'x'.repeat(200_000) } }],
+  ['the holders of a semaphore', { kind: 'lock', pool: { members: { ...Array(1000).fill({}) } } }],
+  ['the waiters of a lock', { kind: 'lock', queue: Array(1000).fill({}) }],
+])('%s do not fill the memory: the oldest are forgotten', (_what, large) => {
+  const seen = new LastSeen(false)
+  const askers = Array.from({ length: 1000 }, (_, at) => ({ key: lockKey(at) }))
+  // Twice: what takes the place of a record must not count beside it.
+  for (const asker of askers) for (const _ of [1, 2]) seen.remember(asker, large as AlonceRecord)
+  const kept = askers.map((asker) => seen.recall(asker) !== undefined)
+  expect([kept.slice(0, 700).includes(true), kept.slice(-100).includes(false)]).toEqual([false, false])
 })
 
 test('I33 a database that takes no writes still replays: a duplicate does not run unprotected', async () => {
