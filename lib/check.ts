@@ -182,7 +182,7 @@ export function refuseCallback(fn: { readonly length: number }, args: readonly u
   if (callsBack) throw configInvalid('fn', CALLS_BACK)
 }
 
-const CALLS_BACK = 'takes a callback. Wrap one without that parameter: (a, b) => promisify(fn)(a, b).'
+const CALLS_BACK = 'takes a callback. Wrap (a, b) => promisify(fn)(a, b) if it calls that, or else async (a, b) => fn(a, b).'
 
 /**
  * A rest parameter or a default value hides a callback from `length`: then it shows by what the function returns at once. Lambda on Node 22

@@ -1,6 +1,7 @@
 import { getEventListeners } from 'node:events'
 import { createServer, IncomingMessage, ServerResponse } from 'node:http'
 import { type AddressInfo, Socket } from 'node:net'
+import { promisify } from 'node:util'
 import { queryObjects } from 'node:v8'
 import {
   acquireLock,
@@ -230,6 +231,17 @@ describe('makeIdempotent and the frameworks that hold the response of node:http'
   test('makeLocked does not take Koa’s next for a callback, and fail a handler that has done its work', async () => {
     await expect(locked((_context) => undefined)(koa, () => undefined)).resolves.toBeUndefined()
   })
+})
+
+test('I39 a function that is refused for its last parameter is told a way that ends, whether it calls back or not', async () => {
+  const callsBack = (id: string, _context: object, done: (error: null, paid: string) => void) => done(null, id)
+  const promises = async (id: string, _context: object, _unused?: unknown) => id
+  const context = { getRemainingTimeInMillis: () => 5000 }
+  const call = (fn: typeof promises) => makeIdempotent(fn, options())('p1', context, vi.fn())
+  const { message } = await call(promises).catch((error) => error)
+  const ways = /Wrap (.+) if it calls that, or else (.+)\.$/.exec(message)?.slice(1) ?? []
+  const wrapped = ways.map((way, at) => new Function('promisify', 'fn', `return ${way}`)(promisify, [callsBack, promises][at]))
+  expect(await Promise.all(wrapped.map(call))).toEqual(['p1', 'p1'])
 })
 
 test('an async function with an optional third parameter takes no callback; another one does', async () => {
