@@ -147,7 +147,7 @@ export const hasMethod = (value: unknown, name: string): boolean =>
   isObject(value) && typeof readable(() => value[name]) === 'function'
 
 /** A mock, or the stub of a remote service, has every method. */
-export const isKnownBy = (arg: unknown, method: string): boolean => hasMethod(arg, method) && !hasMethod(arg, 'alonce')
+export const isKnownBy = (arg: unknown, method: string): boolean => hasMethod(arg, method) && !hasMethod(arg, 'noSuchMethod')
 
 /** What no entrance can protect, told by the arguments of a call: before anything runs. */
 export function checkCall(...args: readonly unknown[]): void {

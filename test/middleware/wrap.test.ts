@@ -85,7 +85,7 @@ describe('what a function has begun is at its end when its lock is,', () => {
 
 test('an argument that has every method, as a mock or the stub of a service, is no context and no response', async () => {
   const remote = vi.fn()
-  const gateway = new Proxy({}, { get: (_, name) => (name === 'then' ? undefined : remote) })
+  const gateway = new Proxy({}, { get: (_, name) => (name === 'then' ? undefined : name === 'alonce' ? {} : remote) }) // as behind a middleware
   const settle = async (id: string, _gateway: object) => id
   expect(await makeLocked(settle, { store: memoryStore(), key: 'accounts' })('a', gateway)).toBe('a')
   expect(await makeIdempotent(settle, options())('a', gateway)).toBe('a')
