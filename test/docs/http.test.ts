@@ -30,3 +30,47 @@ test.each([
   await world.advance(minutes * 60_000)
   expect([(await send()).status, runs]).toEqual([answer, expectedRuns])
 })
+
+test('docs/guides/payments.md: an old key with another body is refused within retainMs, and later has the old downstream key', async () => {
+  const world = new World()
+  const charge = () => new Response(currentOperation().downstreamKey('charge'))
+  const pay = fetchIdempotency(charge, { store: memoryStore({ runtime: world.client() }), operation: 'pay', scope: () => 'eve' })
+  const send = (body: string) =>
+    world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k1' }, body })))
+  const first = await (await send('100')).text()
+  expect((await send('100000')).status).toBe(422)
+  await world.advance(25 * 3_600_000)
+  const later = await send('100000')
+  expect([later.status, later.headers.has('Idempotency-Replayed'), await later.text()]).toEqual([200, false, first])
+})
+
+test.each([
+  { keepsRows: false, paidOut: [100, 100, 100_000] },
+  { keepsRows: true, paidOut: [100] },
+])('docs/guides/payments.md: one key on three days pays out $paidOut', async ({ keepsRows, paidOut }) => {
+  const world = new World()
+  const [rows, debits, payouts] = [
+    new Map<string, { cents: number; outcome?: string }>(),
+    new Map<string, number>(),
+    [] as number[],
+  ]
+  const withdraw = async (request: Request) => {
+    const { checkpoint, downstreamKey } = currentOperation()
+    const cents = Number(await request.text())
+    const row = rows.get(downstreamKey('request')) ?? { cents }
+    if (keepsRows) rows.set(downstreamKey('request'), row)
+    if (row.cents !== cents) return new Response(null, { status: 422 })
+    if (row.outcome) return new Response(row.outcome)
+    if (!debits.has(downstreamKey('debit'))) debits.set(downstreamKey('debit'), cents)
+    await checkpoint('payout', () => payouts.push(cents))
+    row.outcome = 'paid'
+    return new Response(row.outcome)
+  }
+  const store = memoryStore({ runtime: world.client() })
+  const pay = fetchIdempotency(withdraw, { store, operation: 'withdraw', scope: () => 'eve', onCrash: 'hold' })
+  for (const body of ['100', '100', '100000']) {
+    await world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k1' }, body })))
+    await world.advance(25 * 3_600_000)
+  }
+  expect([[...debits.values()], payouts]).toEqual([[100], paidOut])
+})
