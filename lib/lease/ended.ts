@@ -127,15 +127,16 @@ export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
  * find the lock and the operation that it belongs to. Promises in arrays are awaited, all of them. An abort counts before other
  * failures: it keeps a hold.
  *
+ * @param around the arrays that hold the value: one may hold itself
  * @throws AlonceError `CONFIG_INVALID` for a generator
  */
-export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
+export async function resultOf<R>(fn: () => R, around: readonly unknown[] = []): Promise<Awaited<R>> {
   const value = await fn()
-  if (!readable(() => isPending(value))) {
+  if (around.includes(value) || !readable(() => isPending(value))) {
     refuseGenerator(value)
     return value
   }
-  const all = (value as unknown[]).map((one) => resultOf(() => one))
+  const all = (value as unknown[]).map((one) => resultOf(() => one, [...around, value]))
   for (const one of await keepingAlive(Promise.allSettled(all)))
     if ('reason' in one && readable(() => comesOfAbort(one.reason))) throw one.reason
   return Promise.all(all) as Promise<Awaited<R>>

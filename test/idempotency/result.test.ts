@@ -163,3 +163,14 @@ test('an array that is indexed by an id is refused unread: its holes would block
 test('bytes of another realm are stored: under jsdom, every Buffer is of one', async () => {
   expect(await again(7, { ...jsonCodec, encode: () => runInNewContext('Uint8Array.of(55)') })).toBe(7)
 })
+
+test('I49 an array that holds a promise and itself is returned, and does not run again', async () => {
+  let turns = 0
+  const list: unknown[] = [Promise.resolve('paid')]
+  // Bounded, so that a walk without an end fails the test and leaves the heap alone.
+  Object.defineProperty(list, 1, { enumerable: true, get: () => (turns < 100 ? list : undefined) })
+  list.map = (...args) => (++turns && Reflect.apply(Array.prototype.map, list, args)) as never
+  const pay = makeIdempotent(async () => list, { store: memoryStore(), operation: 'pay', key: () => 1, onEvent: () => undefined })
+  expect([(await pay())[0], turns]).toEqual(['paid', 1])
+  await expect(pay()).rejects.toMatchObject({ code: 'RESULT_NOT_SERIALIZABLE' })
+})
