@@ -21,7 +21,8 @@ export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
  * The server's own errors begin with a word in capitals. A lost answer must not pass for one: the check would be left out. A proxy such as
  * twemproxy tells one by `ERR` and the system's text.
  */
-const isRefusal = (error: unknown): boolean => /^(?!ERR (Connection|Broken pipe))[A-Z]{3,} /.test(Object(error).message)
+const isRefusal = (error: unknown): boolean =>
+  /^(?!ERR (Connection|Broken pipe|No route|Network is|Host is))[A-Z]{3,} /.test(Object(error).message)
 
 const ifRefused =
   <T>(instead: T) =>
