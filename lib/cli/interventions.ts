@@ -1,4 +1,5 @@
 import { isAlonceError } from '../errors.ts'
+import { longestRetention } from '../idempotency/options.ts'
 import { jsonCodec, storedValue } from '../idempotency/result-encoding.ts'
 import type { LockBreak, OnceForget, OnceSettle, OnceUnhold } from '../records/command.ts'
 import type { AlonceRecord, Fence, RecordKey, StoredResult } from '../records/record.ts'
@@ -26,7 +27,8 @@ export interface ForgetOptions extends AuditOptions {
 export interface SettleOptions extends AuditOptions {
   /** JSON, or the word `undefined`. */
   readonly result: string
-  readonly retain: number
+  /** Default: as long as the store can. A record does not tell its operation's `retainMs`, and too short a time lets it run again. */
+  readonly retain?: number | undefined
   /** Although an operator has settled it. */
   readonly again?: boolean | undefined
 }
@@ -90,7 +92,7 @@ const RETRY: Intervention = {
   commandOf: (decision) => ({ type: 'once.unhold', ...decision }),
 }
 
-const settlingWith = (result: StoredResult, { retain: retainMs, again }: SettleOptions): Intervention => ({
+const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleOptions): Intervention => ({
   question: 'Settle this operation? It does not run again, and every call gets the result that you gave.',
   done: 'settled',
   obstacle: (view) => {
@@ -125,7 +127,8 @@ export async function settleOperation(session: Session, key: RecordKey, options:
   // As it was typed: JavaScript would round a long number, which clients in other languages keep.
   const asTyped = { ...jsonCodec, encode: () => Buffer.from(options.result) }
   const result = await storedValue(parseResult(options.result), asTyped, store.capabilities.maxResultBytes)
-  return intervene(session, settlingWith(result, options), { key: operationOnly(key), options })
+  const retainMs = options.retain ?? longestRetention(store)
+  return intervene(session, settlingWith(result, retainMs, options), { key: operationOnly(key), options })
 }
 
 function operationOnly(key: RecordKey): RecordKey {

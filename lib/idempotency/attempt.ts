@@ -12,7 +12,7 @@ import type { Claim, Details } from './claim.ts'
 import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
-import { type ErrorPolicy, longestRetention } from './options.ts'
+import { type ErrorPolicy, heldRetention } from './options.ts'
 import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import {
   awaitSteps,
@@ -342,8 +342,7 @@ export class Attempt {
     try {
       const { startedAt } = timing
       const options = { sentAt: startedAt, timeoutMs: limit.requestMs(startedAt), ...timing.options }
-      // A held record had no end. Whenever the next attempt comes, it needs the steps.
-      const retainMs = plan.hold && this.checkpoints.size > 0 ? longestRetention(plan.store) : plan.retainMs
+      const retainMs = plan.hold && this.checkpoints.size > 0 ? heldRetention(plan) : plan.retainMs
       const command = { type: 'once.abandon', key, owner, retainMs, pending, error } as const
       const { outcome } = await lease.fromOrigin(() => plan.store.execute(command, options))
       if (outcome === 'lost') lease.lose('lost')

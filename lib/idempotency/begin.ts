@@ -8,7 +8,7 @@ import { lateResultsOf } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
 import { type Call, Claim, type GrantedBegin, type Report } from './claim.ts'
 import { refuseOwnAttempt } from './operation.ts'
-import { longestRetention } from './options.ts'
+import { heldRetention } from './options.ts'
 import { untilFree, WaitBudget } from './waiting.ts'
 
 /** What a call finds: it may run, it has run before, or the store does not say. */
@@ -196,7 +196,7 @@ export async function giveBack(
   const { store } = plan
   const timeoutMs = Math.max(MIN_GIVE_BACK_MS, limit.spareMs(GIVE_BACK_MS, readClock(store.runtime.clock)))
   // It counts only for a record that is held, which may have the steps of earlier attempts.
-  const retainMs = longestRetention(store)
+  const retainMs = heldRetention(plan)
   await store.execute({ type: 'once.abandon', key, retainMs, ...attempt }, { timeoutMs }).catch(() => undefined)
 }
 

@@ -10,6 +10,7 @@ import { atMost, keepingAlive } from '../runtime.ts'
 import { noteLateResult } from '../stores/late-results.ts'
 import { type Claim, Delivery } from './claim.ts'
 import { checkedName, keepOpenForStep } from './operation.ts'
+import { heldRetention } from './options.ts'
 import { checkSize, jsonCodec, recall, storedValue } from './result-encoding.ts'
 
 /** Refused duplicates cost by the record's size. */
@@ -245,7 +246,7 @@ export class Checkpoints {
     const { call, owner, started } = this.#claim
     const { plan, key } = call
     // A record that is held, or was once forgotten, outlives its retention.
-    const retainMs = plan.hold || started.epoch ? undefined : plan.retainMs
+    const retainMs = plan.hold || started.epoch ? heldRetention(plan) : plan.retainMs
     return plan.store.execute({ type: 'once.checkpoint', key, owner, name, value, retainMs }, options).catch((error) => {
       // After an outage, other steps may have taken its room.
       if (!isUnstorable(error) || !this.#unsent.has(name) || value === NO_VALUE || plan.onUnstorable !== 'hold') throw error

@@ -17,7 +17,7 @@ import { resultOf, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
 import type { KeyPart } from '../records/key.ts'
-import { DAY_MS, MAX_RETAIN_MS } from '../records/time.ts'
+import { DAY_MS, HELD_RETAIN_MS, MAX_RETAIN_MS } from '../records/time.ts'
 import { type Store, storeOption } from '../stores/store.ts'
 import type { Reconcile, ReconcileDecision, Unchecked } from './crashed-attempt.ts'
 import { type LegacyRecords, predecessorOf } from './legacy-records.ts'
@@ -72,7 +72,10 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    * every call, replays too. So never `AbortSignal.timeout(ms)`: that is `waitMs`.
    */
   readonly signal?: AbortSignal | undefined
-  /** How long a result is replayed. Default: 24 h. */
+  /**
+   * How long a result is replayed, and a key is bound to its payload, in milliseconds. After that the key runs again, with the same
+   * downstream keys. Where clients choose the keys of payments, take `Infinity`, which counts as 100 years. Default: 24 h.
+   */
   readonly retainMs?: number | undefined
   /**
    * Whether a result is kept. For functions that return their failures: with `(result) => result.ok` a failed one is given back, and the
@@ -258,8 +261,12 @@ function ofArguments<A extends readonly unknown[], T>(
 
 export const longestRetention = (store: Store): number => Math.min(MAX_RETAIN_MS, store.capabilities.maxRetainMs ?? MAX_RETAIN_MS)
 
+/** For a record that had no end while it was held. Whenever the next attempt comes, it needs the steps. */
+export const heldRetention = ({ store, retainMs }: Plan): number =>
+  Math.min(Math.max(retainMs, HELD_RETAIN_MS), longestRetention(store))
+
 function retentionOf(given: number | undefined, store: Store): number {
-  const retainMs = rounded('retainMs', given, [1, MAX_RETAIN_MS]) ?? DAY_MS
+  const retainMs = rounded('retainMs', given === Infinity ? MAX_RETAIN_MS : given, [1, MAX_RETAIN_MS]) ?? DAY_MS
   if (retainMs > longestRetention(store)) throw configInvalid('retainMs', 'must be two days shorter than the store’s keepMs.')
   return retainMs
 }

@@ -81,7 +81,7 @@ export interface OnceCheckpoint extends Addressed {
   readonly type: 'once.checkpoint'
   readonly name: string
   readonly value: string
-  /** How long the record lives after this, as in `once.begin`; `undefined`: until somebody decides, as with `hold`. */
+  /** How long the record lives after this, as in `once.begin`: for a store that keeps the value apart. Default: 400 days. */
   readonly retainMs?: number | undefined
 }
 export interface OnceComplete extends Addressed {

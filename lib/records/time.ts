@@ -37,5 +37,7 @@ export interface Moment extends Interval {
 }
 
 export const DAY_MS = 86_400_000
-/** The most that `retainMs` may be: 400 days. A bundler would keep a product where nobody uses it. */
-export const MAX_RETAIN_MS = 34_560_000_000
+/** The most that `retainMs` may be: 100 years. A bundler would keep a product where nobody uses it. */
+export const MAX_RETAIN_MS = 3_153_600_000_000
+/** The least for which the steps of a held attempt are kept, whatever `retainMs` says: 400 days. */
+export const HELD_RETAIN_MS = 34_560_000_000

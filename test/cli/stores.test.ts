@@ -173,6 +173,15 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     expect(Buffer.from(((await store.read(key)) as OnceRecord).result?.body as Uint8Array).toString()).toBe(result)
   })
 
+  test.skipIf(missing)('O14 settle keeps its result for good: it does not know the retainMs of the operation', async () => {
+    const { run, store } = await opened()
+    const key = onceKey('charge', { key: 'p1' })
+    await store.execute({ type: 'once.begin', key, owner: 'A', leaseMs: 100, retainMs: DAY_MS, hold: true })
+    await until(async () => (await run('settle', 'charge', 'p1', '--result', '1', '--reason', 'paid', '--yes')).status === 0)
+    const { retainUntilMs = 0, sinceMs = 0 } = (await store.read(key)) as OnceRecord
+    expect((retainUntilMs - sinceMs) / (365 * DAY_MS)).toBeCloseTo(100)
+  })
+
   test.skipIf(missing)('doctor finds no error', async () => {
     const { run } = await opened()
     const { findings } = JSON.parse((await run('doctor', '--json')).out) as { readonly findings: readonly Finding[] }
@@ -508,7 +517,14 @@ describe('doctor finds what is wrong', () => {
           command === lost ? Promise.reject(error) : command === 'INFO' ? info : ''
         return redisFindings({ client: { sendCommand } } as never)
       }
-      for (const said of ['Connection is closed.', 'ERR Connection timed out', 'ERR Broken pipe'])
+      for (const said of [
+        'Connection is closed.',
+        'ERR Connection timed out',
+        'ERR Broken pipe',
+        'ERR No route to host',
+        'ERR Network is unreachable',
+        'ERR Host is down',
+      ])
         await expect(findingsWith(new Error(said))).rejects.toThrow(said)
       expect(await findingsWith(new Error('ERR unknown command'))).toContainEqual(
         expect.objectContaining({ check: 'redis.server' }),
@@ -845,6 +861,18 @@ test.skipIf(!existsSync('/dev/full'))(
     expect(ended).toMatchObject({ status: 1, stderr: expect.stringContaining('ENOSPC') })
   },
 )
+
+test('O14 on a quorum with keepMs, settle keeps its result for as long as it can', async () => {
+  const url = `quorum: keepMs=${30 * DAY_MS} ${[1, 2, 3].map(() => STORES.sqlite.url()).join(' ')}`
+  const store = await openStore(url)
+  onTestFinished(() => store.close())
+  const key = onceKey('charge', { key: 'p1' })
+  await store.execute({ type: 'once.begin', key, owner: 'A', leaseMs: 100, retainMs: DAY_MS })
+  const settle = () => type({ ALONCE_URL: url }, 'settle', 'charge', 'p1', '--result', '1', '--reason', 'paid', '--yes')
+  await until(async () => (await settle()).status === 0)
+  const { retainUntilMs = 0, sinceMs = 0 } = (await store.read(key)) as OnceRecord
+  expect((retainUntilMs - sinceMs) / DAY_MS).toBeCloseTo(28)
+})
 
 test('the URL of a quorum carries its keepMs', async () => {
   const store = await openStore(`quorum: keepMs=${3 * DAY_MS} ${[1, 2, 3].map(() => STORES.sqlite.url()).join(' ')}`)

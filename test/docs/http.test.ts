@@ -45,32 +45,23 @@ test('docs/guides/payments.md: an old key with another body is refused within re
 })
 
 test.each([
-  { keepsRows: false, paidOut: [100, 100, 100_000] },
-  { keepsRows: true, paidOut: [100] },
-])('docs/guides/payments.md: one key on three days pays out $paidOut', async ({ keepsRows, paidOut }) => {
+  { retainMs: undefined, paidOut: [100, 100, 100_000] },
+  { retainMs: Infinity, paidOut: [100] },
+])('docs/guides/payments.md: with retainMs $retainMs, an old key pays out $paidOut', async ({ retainMs, paidOut }) => {
   const world = new World()
-  const [rows, debits, payouts] = [
-    new Map<string, { cents: number; outcome?: string }>(),
-    new Map<string, number>(),
-    [] as number[],
-  ]
+  const [debits, payouts] = [new Map<string, number>(), [] as number[]]
   const withdraw = async (request: Request) => {
     const { checkpoint, downstreamKey } = currentOperation()
     const cents = Number(await request.text())
-    const row = rows.get(downstreamKey('request')) ?? { cents }
-    if (keepsRows) rows.set(downstreamKey('request'), row)
-    if (row.cents !== cents) return new Response(null, { status: 422 })
-    if (row.outcome) return new Response(row.outcome)
     if (!debits.has(downstreamKey('debit'))) debits.set(downstreamKey('debit'), cents)
     await checkpoint('payout', () => payouts.push(cents))
-    row.outcome = 'paid'
-    return new Response(row.outcome)
+    return new Response('paid')
   }
   const store = memoryStore({ runtime: world.client() })
-  const pay = fetchIdempotency(withdraw, { store, operation: 'withdraw', scope: () => 'eve', onCrash: 'hold' })
+  const pay = fetchIdempotency(withdraw, { store, operation: 'withdraw', scope: () => 'eve', onCrash: 'hold', retainMs })
   for (const body of ['100', '100', '100000']) {
     await world.run(pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k1' }, body })))
-    await world.advance(25 * 3_600_000)
+    await world.advance(10 * 365 * 86_400_000)
   }
   expect([[...debits.values()], payouts]).toEqual([[100], paidOut])
 })

@@ -122,9 +122,9 @@ const limits: readonly Limit[] = [
   },
   {
     row: '`retainMs`',
-    says: '400 days',
-    allowed: 400 * DAY_MS,
-    refused: 400 * DAY_MS + 1,
+    says: '100 years',
+    allowed: 36_500 * DAY_MS,
+    refused: 36_500 * DAY_MS + 1,
     attempt: (retainMs) => plan({ retainMs }),
   },
   { row: 'holders of a shared lock, or of permits', says: '1000', allowed: 1000, refused: 1001, attempt: readers },

@@ -472,6 +472,7 @@ describe('the port', () => {
     const keeping = (days: number) => ({ store: quorumStore([a, b, c], { keepMs: days * DAY_MS }), operation: 'o', key: () => 1 })
     expect(() => makeIdempotent(() => 1, keeping(2))).toThrow(refused('retainMs'))
     expect(() => makeIdempotent(() => 1, keeping(3))).not.toThrow()
+    expect(() => makeIdempotent(() => 1, { ...keeping(1000), retainMs: Infinity })).toThrow(refused('retainMs'))
     expect(() => quorumStore([a, b, c], { requestTimeoutMs: 0 })).toThrow(refused('requestTimeoutMs'))
     expect(() => quorumStore([a, b, c], { requestTimeoutMs: 500, totalTimeoutMs: 100 })).toThrow(refused('totalTimeoutMs'))
     expect(() => quorumStore([a, b, c], { keep: 3 } as never)).toThrow(refused('keep'))

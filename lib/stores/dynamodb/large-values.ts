@@ -11,7 +11,7 @@ import type {
   Started,
 } from '../../records/command.ts'
 import type { RecordKey, ResultPointer, StoredResult } from '../../records/record.ts'
-import { DAY_MS, MAX_RETAIN_MS } from '../../records/time.ts'
+import { DAY_MS, HELD_RETAIN_MS } from '../../records/time.ts'
 import { sha256 } from '../../runtime.ts'
 import type { Call } from '../call.ts'
 import { type Item, ttlSeconds } from './fields.ts'
@@ -99,7 +99,7 @@ export class LargeValues {
   }
 
   #storeCheckpoint(command: OnceCheckpoint, nowMs: number, call: Call): OnceCheckpoint | Promise<OnceCheckpoint> {
-    const { key, owner, value, retainMs = MAX_RETAIN_MS } = command
+    const { key, owner, value, retainMs = HELD_RETAIN_MS } = command
     if (Buffer.byteLength(value) <= MAX_CHECKPOINT_BYTES_IN_HEAD && !isPointer(value)) return command
     const body = Buffer.from(value)
     const pointer = pointerTo(owner, body)
@@ -119,7 +119,7 @@ export class LargeValues {
   /** The record now lives longer than the attempt that wrote the checkpoints had planned, and so must they. */
   async #loadCheckpoints(command: OnceBegin, reply: Started, call: Call): Promise<Reply> {
     const { key } = command
-    const retainMs = command.hold || command.reconcile || reply.epoch ? MAX_RETAIN_MS : command.retainMs
+    const retainMs = Math.max(command.retainMs, command.hold || command.reconcile || reply.epoch ? HELD_RETAIN_MS : 0)
     const purgeAtMs = reply.expiresAtMs - command.leaseMs + MAX_ATTEMPT_MS + retainMs + DAY_MS
     const load = async ([name, value]: [string, string]): Promise<[string, string]> => {
       if (!isPointer(value)) return [name, value]

@@ -231,6 +231,22 @@ describe.skipIf(dynamodbMissing)('checkpoints on DynamoDB', () => {
     }
   })
 
+  test.each([[[Infinity]], [[DAY, Infinity]]])(
+    'one lives as long as a held record after attempts with retainMs %s',
+    async (times) => {
+      const { world, shared, store } = await stage()
+      for (const retainMs of times) {
+        const options = { store, operation: 'export', key: 1, retainMs, onCrash: 'hold', onError: 'retry' } as const
+        const failing = withIdempotency(options, ({ checkpoint }) =>
+          checkpoint('step', () => 'x'.repeat(257)).then(() => Promise.reject(new Error('down'))),
+        )
+        await expect(world.run(failing)).rejects.toThrow('down')
+      }
+      const items = await shared.items(onceKey('export', { key: 1 }))
+      expect(Number(partOf(items)?.['ttl']?.N)).toBeGreaterThanOrEqual(Number(items.get('head')?.['ttl']?.N))
+    },
+  )
+
   test('one of 256 bytes lies in the head', async () => {
     const { shared, store } = await stage()
     await begin(store, 'A')
