@@ -29,6 +29,8 @@ async function farClient(onPiece: (count: number) => void = () => undefined) {
   const frozen = vi.spyOn(systemClock, 'monotonic').mockReturnValue(0)
   onTestFinished(() => frozen.mockRestore())
   const { store: near, address } = await embedded()
+  // On a slow disk it may not lead yet, and the far client's pause after a refusal would never end.
+  await near.read(lockKey('a'))
   const timers = new Set<{ readonly atMs: number; readonly action: () => void }>()
   let pieces = 0
   const now = (): number => 8 * pieces
