@@ -221,7 +221,7 @@ function requestOf(event: unknown): HttpRequest {
   return {
     method: String(method).toUpperCase(),
     path: String(path),
-    query: form === 'http' && typeof given.rawQueryString === 'string' ? parsedQuery(given.rawQueryString) : queryOf(given),
+    query: form === 'http' && typeof given.rawQueryString === 'string' ? parsedQuery(`?${given.rawQueryString}`) : queryOf(given),
     // When it is asked for: a parser may have made something of it that can't be compared, and few requests need to be.
     get body() {
       // A copy: `buffer` would else be Node's pool, with the bytes of other requests.

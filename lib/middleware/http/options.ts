@@ -17,7 +17,7 @@ export interface HttpIdempotencyOptions<Q>
   readonly methods?: readonly string[] | undefined
   /**
    * What must be equal when the key is: any JSON value. `body` is as the client sent it, or as JSON if a middleware has parsed it.
-   * Default: method, path, query and body; a query of more than 1000 parameters is then refused.
+   * Default: method, path, query, and the body with its `Content-Type` and `Content-Encoding`; a query of more than 1000 parameters is then refused.
    */
   readonly fingerprint?: ((request: Q, body: Uint8Array) => Payload) | undefined
   /** Which responses are stored; after another one the next request runs, unless `onCrash` holds failures. Default: all but those

@@ -47,7 +47,11 @@ export function parsedQuery(text: string): HttpRequest['query'] {
 export function defaultFingerprint(request: HttpRequest): Payload {
   const { method, path, query } = request
   if (query === 'too-long') throw new AlonceError('KEY_INVALID', TOO_MANY_PARAMETERS)
-  const body = withoutBoundary(request)
+  const { type, body } = withoutBoundary({ type: request.header('content-type').join(', '), body: request.body })
+  // They choose the parser, and the same bytes can be two amounts for two parsers.
+  const reading = [type, ...request.header('content-encoding')]
+  // These keep the fingerprint that they had before the two headers counted.
+  const isUsual = reading.join() === 'application/json' || body.length === 0
   const values = new Map<string, string[]>()
   for (const [name, value] of query) {
     const known = values.get(name)
@@ -56,17 +60,32 @@ export function defaultFingerprint(request: HttpRequest): Payload {
   }
   const sorted = [...values].sort(([a], [b]) => (a < b ? -1 : 1))
   // As one text: thousands of parameters would take long to check one by one.
-  return [method, path, JSON.stringify(sorted), sha256(body)]
+  return [method, path, JSON.stringify(sorted), sha256(body), ...(isUsual ? [] : reading)]
 }
 
-const BOUNDARY = /^multipart\/.*;\s*boundary="?([^";]{1,70})/i
+interface Content {
+  readonly type: string
+  readonly body: Uint8Array
+}
 
-/** Clients draw a new one whenever they send a form. A 422 would tell them to pay again, under a new key. */
-function withoutBoundary({ body, header }: HttpRequest): Uint8Array {
-  const [, boundary] = BOUNDARY.exec(header('content-type')[0] ?? '') ?? []
-  if (boundary === undefined) return body
-  const parts = Buffer.from(body).toString('latin1').split(`--${boundary}`)
-  return Buffer.from(parts.map((part) => `${part.length}:${part}`).join(''), 'latin1')
+/** RFC 2046, section 5.1.1, without space and comma. */
+const BOUNDARY = /;\s*boundary=("?)([\w'()+./:=?-]{1,70})\1(?=;|$)/i
+/** Parsers disagree on a list of types and on a second boundary, and some look for their type anywhere in the header. */
+const isAmbiguous = (type: string): boolean => /,|urlencoded/i.test(type) || type.split(/boundary\s*[*=]/i).length > 2
+
+/**
+ * Clients draw a new one whenever they send a form. A 422 would tell them to pay again, under a new key. But the client chooses it, so it
+ * is left out only where it does nothing but delimit the parts.
+ */
+function withoutBoundary(content: Content): Content {
+  const { type, body } = content
+  const [, , boundary] = BOUNDARY.exec(type) ?? []
+  if (boundary === undefined || !/^multipart\//i.test(type) || isAmbiguous(type)) return content
+  const parts = `\n${Buffer.from(body).toString('latin1')}`.split(`\n--${boundary}`)
+  if (parts.some((part) => part.includes(boundary) || !/^(--)?\r?(\n|$)/.test(part))) return content
+  const rest = Buffer.from(parts.map((part) => `${part.length}:${part}`).join(''), 'latin1')
+  // No header has a line break, so no request that is compared as it is can look like this one.
+  return { type: type.replace(BOUNDARY, '\n'), body: rest }
 }
 
 /** What the header says. A wrong one is an expected outcome: the answer says why. */

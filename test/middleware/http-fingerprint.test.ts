@@ -1,0 +1,79 @@
+import { fetchIdempotency, httpIdempotency } from 'alonce/http'
+import { memoryStore } from 'alonce/memory'
+import { describe, expect, test } from 'vitest'
+import { httpEvent } from '../scenarios/http/entrances.ts'
+
+type Sent = readonly [type: string, body: string, encoding?: string]
+
+const options = () => ({ store: memoryStore(), operation: 'pay' })
+const headersOf = ([type, , encoding]: Sent) => ({
+  'idempotency-key': 'k1',
+  'content-type': type,
+  ...(encoding && { 'content-encoding': encoding }),
+})
+
+function onLambda() {
+  const handler = httpIdempotency(async () => ({ statusCode: 503 }), options())
+  return async (sent: Sent, more?: object) =>
+    (
+      await handler(
+        { ...httpEvent({ headers: headersOf(sent), body: sent[1] }), ...more },
+        { getRemainingTimeInMillis: () => 60_000 },
+      )
+    ).statusCode
+}
+
+function byFetch() {
+  const handler = fetchIdempotency(() => new Response(null, { status: 503 }), options())
+  return async (sent: Sent) =>
+    (await handler(new Request('https://shop/', { method: 'POST', headers: headersOf(sent), body: sent[1] }))).status
+}
+
+const FORM = 'multipart/form-data; boundary='
+const ENCODED = 'application/x-www-form-urlencoded'
+const TWO_AMOUNTS = '{"cents":1,"note":"&cents=1000&"}'
+const form = (boundary: string, value = '1'): string =>
+  `--${boundary}\r\nContent-Disposition: form-data; name="cents"\r\n\r\n${value}\r\n--${boundary}--\r\n`
+
+describe.each([onLambda, byFetch])('the default fingerprint, %o', (entrance) => {
+  test.each<[string, string, string, (choice: string) => Sent]>([
+    ['the type', 'application/json', ENCODED, (type) => [type, TWO_AMOUNTS]],
+    ['the charset', 'utf-8', 'utf-7', (charset) => [`application/json; charset=${charset}`, TWO_AMOUNTS]],
+    ['the encoding', '', 'br', (encoding) => ['application/json', TWO_AMOUNTS, encoding]],
+    ['a second type', '', `;a=b, ${ENCODED}`, (more) => [`${FORM}AAA${more}`, form('AAA', TWO_AMOUNTS)]],
+    ['a boundary before another type', 'AAA', 'BBB', (one) => [`${FORM}${one};a=b, ${ENCODED}`, `to=${form(one)}`]],
+    ['a boundary that names a type', 'AAA', ENCODED, (one) => [FORM + one, form(one, TWO_AMOUNTS)]],
+    ['a boundary with a field', '&cents=1&', '&cents=1000&', (one) => [FORM + one, form(one)]],
+    ['a boundary within a line', 'basic', 'pro', (one) => [FORM + one, `{"plan":"plan--${one}"}`]],
+    ['a boundary that only begins a line', 'AAA', 'BBB', (one) => [FORM + one, form(one, `\r\n--${one}!`)]],
+    ['a boundary that is in a field too', 'AAA', 'BBB', (one) => [FORM + one, form(one, 'x--BBB')]],
+    ['the first of two boundaries', 'AAA', 'BBB', (one) => [`${FORM}${one}; boundary=Z`, form('AAA') + form('BBB', '1000')]],
+    ['a boundary that the parser ignores', 'AAA', 'BBB', (one) => [`${FORM}${one}; boundary=Z`, form('Z', form(one))]],
+  ])('I43 a client can’t make another request of a failed one by %s', async (_what, first, second, sent) => {
+    const send = entrance()
+    expect([await send(sent(first)), await send(sent(second)), await send(sent(first))]).toEqual([503, 422, 503])
+  })
+
+  test.each([
+    [`${FORM}%`, '----WebKitFormBoundary7MA4YWxk'],
+    [`${FORM}"%"`, '----=_Part_0_1.17'],
+    [`${FORM}%; charset=UTF-8`, 'dart-http-boundary-a+b_c.d'],
+    ['multipart/mixed;charset=UTF-8;boundary=%', 'q1-Zr/x'],
+  ])('a new boundary in %s makes no other request', async (type, stem) => {
+    const send = entrance()
+    const sent = (boundary: string, cents: string): Sent => [type.replace('%', boundary), form(boundary, cents)]
+    const statuses = [await send(sent(stem, '1')), await send(sent(`${stem}2`, '1')), await send(sent(stem, '2'))]
+    expect(statuses).toEqual([503, 503, 422])
+  })
+})
+
+test('nor does it behind a parser of forms', async () => {
+  const send = onLambda()
+  for (const boundary of ['AAA', 'BBB']) expect(await send([FORM + boundary, ''], { body: { cents: '1' } })).toBe(503)
+})
+
+test('I43 a second question mark belongs to the name of a parameter', async () => {
+  const send = onLambda()
+  const ask = (rawQueryString: string) => send(['application/json', '{}'], { rawQueryString })
+  expect([await ask('?count=1000'), await ask('count=1000')]).toEqual([503, 422])
+})
