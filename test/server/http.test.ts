@@ -4,7 +4,9 @@ import { type IncomingMessage, type OutgoingHttpHeaders, request } from 'node:ht
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
+import { onceKey } from '../../lib/idempotency/key.ts'
 import { currentOperation, tryAcquireLock, withIdempotency } from '../../lib/index.ts'
+import { DAY_MS } from '../../lib/records/time.ts'
 import type { RaftNodeOptions } from '../../lib/server/index.ts'
 import { embedded, SECRET } from './running.ts'
 
@@ -80,6 +82,18 @@ test('I22 an operation: given back, completed, replayed digit by digit, and shar
   expect(await withIdempotency({ ...options, scope: 'shop' }, async () => ({}))).toMatchObject({ euros: 12.5 })
   const long = await withIdempotency(options, async () => 'x'.repeat(5000))
   expect(await ask('/v1/operations/charge/p%2F1')).toMatchObject({ status: 'completed', result: long })
+})
+
+test.each([
+  ['crashes', false, false],
+  ['fails', false, true],
+  ['fails under a hold', true, true],
+])('I60 the record of an attempt that %s stays for retainFailedMs', async (_what, hold, isAbandoned) => {
+  const { ask, store } = await served()
+  const attempt = { owner: 'a', retainFailedMs: 36_500 * DAY_MS }
+  expect(await ask('/v1/operations/o/k/begin', { ...attempt, hold })).toMatchObject({ code: 201 })
+  if (isAbandoned) expect(await ask('/v1/operations/o/k/abandon', attempt)).toMatchObject({ code: 200 })
+  expect((await store.read(onceKey('o', { key: 'k' })))?.purgeAtMs).toBeGreaterThan(Date.now() + attempt.retainFailedMs)
 })
 
 test('R8 a result is kept and replayed as its text, however it is nested', async () => {

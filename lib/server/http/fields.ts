@@ -9,6 +9,7 @@ export interface Fields {
   readonly owner: string
   readonly leaseMs: number
   readonly retainMs: number
+  readonly retainFailedMs: number
   readonly fence: number
   readonly label: string | undefined
   readonly hold: boolean
@@ -35,6 +36,14 @@ export const FIELDS: { readonly [name in keyof Fields]: Schema } = {
   },
   leaseMs: { type: 'integer', minimum: MIN_LEASE_MS, maximum: DAY_MS, default: 60_000, description: 'How long it stays yours.' },
   retainMs: { type: 'integer', minimum: 1, maximum: MAX_RETAIN_MS, default: DAY_MS, description: 'How long it is replayed.' },
+  // Not `retainMs`: whoever gave that to `begin` would believe that it counts for the result.
+  retainFailedMs: {
+    type: 'integer',
+    minimum: 1,
+    maximum: MAX_RETAIN_MS,
+    default: DAY_MS,
+    description: 'How long the fingerprint counts if this attempt has no result. Give the same to begin and abandon.',
+  },
   fence: { type: 'integer', minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description: 'The fence of the grant.' },
   label: { type: 'string', minLength: 0, maxLength: 256, description: 'Shown to people. Never a secret.' },
   hold: { type: 'boolean', default: false, description: 'If this attempt dies, no other begins until an operator decides.' },

@@ -1,7 +1,6 @@
 import { downstreamKeyOf, fingerprintOf, isAccident, isNoId, onceKey } from '../../idempotency/key.ts'
 import { type Codec, jsonCodec, recall, storedValue } from '../../idempotency/result-encoding.ts'
 import type { AlonceRecord, OnceRecord, RecordKey, StoredResult } from '../../records/record.ts'
-import { DAY_MS } from '../../records/time.ts'
 import { bufferOf } from '../../stores/raft/codec-bytes.ts'
 import { MAX_RESULT_BYTES } from '../../stores/raft/protocol.ts'
 import type { Reserve } from './memory.ts'
@@ -21,12 +20,11 @@ const exactJson: Codec = {
 
 const begin: Action = {
   summary: 'Begin the operation, or get its result',
-  fields: ['owner', 'leaseMs', 'fingerprint', 'downstream', 'hold', 'label', 'resent'],
+  fields: ['owner', 'leaseMs', 'fingerprint', 'retainFailedMs', 'downstream', 'hold', 'label', 'resent'],
   statuses: ['started', 'completed', 'in-progress', 'stuck', 'stale', 'mismatch'],
-  async run({ key, owner, leaseMs, fingerprint: payload, downstream, hold, label }, execute, reserve) {
+  async run({ key, owner, leaseMs, fingerprint: payload, retainFailedMs: retainMs, downstream, hold, label }, execute, reserve) {
     const fingerprint = payload === undefined ? undefined : fingerprintOf(payload)
-    // Only `complete` takes `retainMs`: whoever gave it here would believe that it counts for the result.
-    const reply = await execute({ type: 'once.begin', key, owner, leaseMs, retainMs: DAY_MS, fingerprint, hold, label })
+    const reply = await execute({ type: 'once.begin', key, owner, leaseMs, retainMs, fingerprint, hold, label })
     if (reply.outcome === 'completed') return completed(reply.result, reserve)
     if (reply.outcome === 'in-progress') return running(reply, reply.nowMs)
     if (reply.outcome !== 'started') return plainly(reply)
@@ -56,9 +54,10 @@ const complete: Action = {
 
 const abandon: Action = {
   summary: 'Give the operation back: it has failed, and may run again',
-  fields: ['owner', 'resent'],
+  fields: ['owner', 'retainFailedMs', 'resent'],
   statuses: ['abandoned', 'completed', 'lost', 'gone'],
-  run: async ({ key, owner }, execute) => plainly(await execute({ type: 'once.abandon', key, owner, pending: true })),
+  run: async ({ key, owner, retainFailedMs: retainMs }, execute) =>
+    plainly(await execute({ type: 'once.abandon', key, owner, retainMs, pending: true })),
 }
 
 /** It has run, even if the library has stored an error, or a result that is no JSON. */
