@@ -400,6 +400,18 @@ describe.skipIf(serverMissing('postgres'))('the logins of openStore', () => {
     await expect.poll(closed).toEqual([true])
   })
 
+  test('I11 nor does it while one connection still works: the pool then begins its logins a tick later', async () => {
+    const { url, closed } = await askingForPassword()
+    const { hostname: host, port, username: user, password, pathname } = new URL(serverUrl('postgres'))
+    const pool = new Pool({ host, port: Number(port), user, password, database: pathname.slice(1), idleTimeoutMillis: 0 })
+    onTestFinished(() => pool.end())
+    const ask = askOf(pool)
+    await ask('SELECT 1', [])
+    Object.assign(pool.options, { port: Number(url.port), password: () => Promise.reject(new Error('the vault is away')) })
+    await Promise.all([ask('SELECT 1', []), expect(ask('SELECT 1', [])).rejects.toThrow('vault')])
+    await expect.poll(closed).toEqual([true])
+  })
+
   test('I11 logins that the server has ended are not kept in memory', async () => {
     const url = await serving((socket) => socket.end())
     class Counted extends Client {}

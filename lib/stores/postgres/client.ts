@@ -131,6 +131,8 @@ export const isFromReplica = (answer: Answer | undefined): boolean => answer?.['
 async function askPool(pool: Pool, text: string, values: Value[]): Promise<readonly Answer[]> {
   const borrowing = borrow(pool)
   watchLogins(pool)
+  // While it has an idle connection, the pool serves its queue only then.
+  process.nextTick(watchLogins, pool)
   const connection = await borrowing.catch((error: unknown) => {
     watchLogins(pool)
     throw error
