@@ -87,6 +87,13 @@ test.each<[string, string, Rows]>([
   ['a clock that is read in the local time zone', 'the time', new MemoryRows(() => Date.now() - 3_600_000)],
   ['a clock of whole seconds', 'the time', coarse],
   [
+    'purge times in 32 bits of seconds',
+    'purgeAtMs',
+    swapping((key, version, next) =>
+      rows.swap(key, version, { ...next, purgeAtMs: next.purgeAtMs && Math.min(next.purgeAtMs, 2 ** 32 * 1000) }),
+    ),
+  ],
+  [
     'late updates',
     'untilMs',
     swapping((key, version, next) => rows.swap(key, version, version ? { ...next, untilMs: EVER } : next)),

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
+import { DAY_MS, MAX_RETAIN_MS } from '../../records/time.ts'
 import { sleep, systemRuntime } from '../../runtime.ts'
 import type { NextRow, Rows } from '../../stores/rows/rows.ts'
 import type { ConformanceOptions } from './trial.ts'
@@ -65,8 +66,9 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
     }
   },
   'each swap writes its purgeAtMs, also undefined': async ({ rows, key, row, write }) => {
-    for (const [n, days] of [undefined, 1, 400, undefined, 1].entries()) {
-      const purgeAtMs = days && row(n).untilMs + days * 24 * HOUR_MS
+    const longestMs = Math.min(MAX_RETAIN_MS, rows.maxRetainMs ?? MAX_RETAIN_MS) + DAY_MS
+    for (const [n, ms] of [undefined, DAY_MS, longestMs, undefined, DAY_MS].entries()) {
+      const purgeAtMs = ms && row(n).untilMs + ms
       await write(n, { purgeAtMs })
       await rows.purge?.(1000)
       const kept = ((await rows.load(key)).row ?? assert.fail(`A row with purgeAtMs ${purgeAtMs} is gone already`)).purgeAtMs
