@@ -130,7 +130,7 @@ const DAY = 86_400_000
 /** Parses an option such as `30s`. The unit is required. */
 export function durationOption(minMs: number, maxMs: number): (text: string) => number {
   return (text) => {
-    const [, digits, unit = ''] = /^(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h|d)$/.exec(text) ?? []
+    const [, digits, unit = ''] = /^(\d{1,13}(?:\.\d{1,3})?)(ms|s|m|h|d)$/.exec(text) ?? []
     if (digits === undefined) throw new InvalidArgumentError('Give a number with its unit: 500ms, 30s, 5m (minutes), 2h, 90d.')
     const ms = Math.round(Number(digits) * (UNITS[unit] ?? 0))
     if (ms < minMs || ms > maxMs) throw new InvalidArgumentError(`It must be from ${minMs} ms to ${durationText(maxMs)}.`)

@@ -2,6 +2,7 @@ import { isAlonceError } from '../errors.ts'
 import { longestRetention } from '../idempotency/options.ts'
 import { jsonCodec, storedValue } from '../idempotency/result-encoding.ts'
 import type { LockBreak, OnceForget, OnceSettle, OnceUnhold } from '../records/command.ts'
+import { hasFailed } from '../records/operation-rules.ts'
 import type { AlonceRecord, Fence, RecordKey, StoredResult } from '../records/record.ts'
 import type { Backend } from './backend.ts'
 import { printable, widthOf } from './format.ts'
@@ -46,7 +47,7 @@ interface Intervention {
   /** What follows from it, printed afterwards. */
   readonly consequence?: string
   /** Why there is nothing to do. `undefined`: there is. */
-  obstacle(view: RecordView): string | undefined
+  obstacle(view: RecordView, record: AlonceRecord): string | undefined
   commandOf(decision: Decision, shown: AlonceRecord): LockBreak | OnceForget | OnceUnhold | OnceSettle
 }
 
@@ -95,10 +96,11 @@ const RETRY: Intervention = {
 const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleOptions): Intervention => ({
   question: 'Settle this operation? It does not run again, and every call gets the result that you gave.',
   done: 'settled',
-  obstacle: (view) => {
+  obstacle: (view, record) => {
     const { state, fence, intervention } = view
     if (state === 'stuck' || state === 'expired') return undefined
     if (state === 'running') return STILL_RUNNING
+    if (isFailed(record)) return undefined
     if (state !== 'completed') return 'There is nothing to settle: no attempt ended without an outcome.'
     if (view.kind === 'once' && view.result?.form !== 'value')
       return again
@@ -109,7 +111,14 @@ const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleO
     if (again) return undefined
     return `It was settled by ${printable(intervention.by ?? 'somebody')}, perhaps since you looked. To correct its result, add --again.`
   },
-  commandOf: (decision) => ({ type: 'once.settle', ...decision, result, retainMs, unlessCompleted: !again }),
+  commandOf: (decision, shown) => ({
+    type: 'once.settle',
+    ...decision,
+    result,
+    retainMs,
+    unlessCompleted: !again,
+    orFailed: isFailed(shown) || undefined,
+  }),
 })
 
 /** @param name with or without `lock/` */
@@ -161,7 +170,7 @@ async function intervene(session: Session, intervention: Intervention, { key, op
   if (!record) return session.noRecord(key, backend)
   const now = backend.now()
   const view = viewOf(key, record, now)
-  const obstacle = intervention.obstacle(view)
+  const obstacle = intervention.obstacle(view, record)
   if (obstacle !== undefined) return session.nothing(obstacle)
   const fence = options.fence ?? onlyFence(view)
   if (
@@ -174,7 +183,7 @@ async function intervene(session: Session, intervention: Intervention, { key, op
   const decision = { key, owner: backend.store.runtime.random.id(), fence: fence as Fence, reason, by }
   // An attempt that completes or renews while the question is open keeps its fence.
   const current = options.yes ? record : await backend.read(key)
-  const isAllowed = options.yes || !current || intervention.obstacle(viewOf(key, current, backend.now())) === undefined
+  const isAllowed = options.yes || !current || intervention.obstacle(viewOf(key, current, backend.now()), current) === undefined
   const isAsShown = isAllowed && isCompleted(current) === isCompleted(record)
   const outcome = isAsShown
     ? await backend.explained(send(session, backend, intervention.commandOf(decision, record)))
@@ -204,6 +213,7 @@ async function send(session: Session, { store }: Backend, command: ReturnType<In
   }
 }
 
+const isFailed = (record: AlonceRecord): boolean => record.kind === 'once' && hasFailed(record)
 const isCompleted = (record: AlonceRecord | undefined): boolean => record?.kind === 'once' && record.status === 'completed'
 
 function checkAudit(

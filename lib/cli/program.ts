@@ -158,7 +158,7 @@ function addInterventions(program: Command, action: ActionOf): void {
     .description('let a stuck operation run again, with its checkpoints and the same downstream keys')
     .action(action((session, parsed) => retryOperation(session, keyOf(parsed), parsed.opts())))
   withAuditOptions(withKeyOptions(program.command('settle <operation> [key]')))
-    .description('complete a stuck operation by hand: it does not run again')
+    .description('complete a stuck or failed operation by hand: it does not run again')
     .requiredOption('--result <json>', 'what every call gets: JSON, or undefined')
     .option('--again', 'correct the result of one that is settled, or replace a stored error')
     .option('--retain <duration>', 'how long calls get it (default: for good)', durationOption(SECOND, MAX_RETAIN_MS))

@@ -131,6 +131,8 @@ export interface OnceSettle extends Addressed {
   readonly retainMs: number
   /** It is no correction: of two operators, only one is told `settled`. */
   readonly unlessCompleted?: boolean | undefined
+  /** Also if the attempt has given its record back. A flag, so that older entries of a log keep their meaning. */
+  readonly orFailed?: boolean | undefined
   readonly reason?: string | undefined
   readonly by?: string | undefined
 }

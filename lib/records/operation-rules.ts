@@ -256,12 +256,12 @@ function unhold(record: OnceRecord | undefined, command: OnceUnhold, moment: Mom
 }
 
 function settle(record: OnceRecord | undefined, command: OnceSettle, moment: Moment): Transitioned<OnceRecord> {
-  if (!record || !(isDead(record, command, moment) || isCorrected(record, command, moment))) {
+  if (!record || ![isDead, isGivenUp, isCorrected].some((may) => may(record, command, moment))) {
     const isOwn = record?.owner === command.owner && isOwnStep(record, command, moment)
     return same(record, { outcome: isOwn ? 'settled' : 'unchanged' })
   }
   const intervention = interventionOf(command, moment, 'settled')
-  const tombstone = { owner: record.owner ?? '', atMs: moment.earliest, reason: intervention.reason }
+  const tombstone = { owner: record.owner ?? record.tombstone?.owner ?? '', atMs: moment.earliest, reason: intervention.reason }
   const retainUntilMs = moment.latest + command.retainMs
   const settled: OnceRecord = {
     ...freed(record, tombstone, moment),
@@ -281,6 +281,13 @@ function settle(record: OnceRecord | undefined, command: OnceSettle, moment: Mom
 /** Whether the named attempt has ended without an outcome. An operator's decision about a live one would be a guess. */
 const isDead = (record: OnceRecord, { fence }: OnceUnhold | OnceSettle, { earliest }: Moment): boolean =>
   record.status === 'in-progress' && record.fence === fence && earliest > (record.expiresAtMs ?? 0)
+
+/** Whether an attempt has given the record back, and no operator: the next call would go on with its steps. */
+export const hasFailed = ({ status, attempt, tombstone }: OnceRecord): boolean =>
+  status === undefined && attempt > 0 && tombstone?.reason === undefined
+
+const isGivenUp = (record: OnceRecord, { fence, orFailed = false }: OnceSettle): boolean =>
+  orFailed && record.fence === fence && hasFailed(record)
 
 /**
  * Whether an operator puts right what an operator has settled, or what has left no value: an attempt's own result never has the fence of

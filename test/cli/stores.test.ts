@@ -182,6 +182,16 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     expect((retainUntilMs - sinceMs) / (365 * DAY_MS)).toBeCloseTo(100)
   })
 
+  test.skipIf(missing)('O14 settle ends an operation that has failed, so that a refunded order is not shipped', async () => {
+    const { run, store } = await opened()
+    const order = (fn: () => unknown) => withIdempotency({ store, operation: 'order', key: 'o1' }, fn)
+    await expect(order(() => Promise.reject(new Error('out of stock')))).rejects.toThrow('stock')
+    const settle = ['settle', 'order', 'o1', '--result', '"refunded"', '--reason', 'case 7', '--retain', '2678400000ms', '--yes']
+    expect(await run(...settle, '--fence', '1')).toMatchObject({ status: 4 })
+    expect(await run(...settle)).toMatchObject({ status: 0 })
+    expect(await order(() => 'shipped')).toBe('refunded')
+  })
+
   test.skipIf(missing)('doctor finds no error', async () => {
     const { run } = await opened()
     const { findings } = JSON.parse((await run('doctor', '--json')).out) as { readonly findings: readonly Finding[] }

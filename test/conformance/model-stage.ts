@@ -328,6 +328,7 @@ export class ModelStage {
           fence,
           result,
           retainMs: leaseMs * 3,
+          orFailed: true,
           reason: payload,
           by: owner,
         }

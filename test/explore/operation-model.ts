@@ -30,7 +30,14 @@ export const operations = (): Subject<OnceRecord, Request> => ({
     const step = { key: 'once/x/y' as RecordKey, owner: 'operator', fence, reason: undefined, by }
     if (type === 'once.unhold') return { ...step, type } satisfies Complete<OnceUnhold>
     if (type === 'once.settle')
-      return { ...step, type, result: SETTLED, retainMs: RETAIN_MS, unlessCompleted: undefined } satisfies Complete<OnceSettle>
+      return {
+        ...step,
+        type,
+        result: SETTLED,
+        retainMs: RETAIN_MS,
+        unlessCompleted: undefined,
+        orFailed: true,
+      } satisfies Complete<OnceSettle>
     return { ...step, type: 'once.forget', unlessCompleted: undefined } satisfies Complete<OnceForget>
   },
   others: [FREE, { ...FREE, status: 'in-progress', owner: 'runner', expiresAtMs: NOW }],

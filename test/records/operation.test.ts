@@ -102,6 +102,7 @@ const commands: { readonly [name: string]: OnceCommand } = {
     retainMs: 30_000,
     reason: 'charged',
   },
+  'give up 7': { type: 'once.settle', ...of('op'), fence: 7 as Fence, result: resultOf('op'), retainMs: 30_000, orFailed: true },
   'correct 7': { type: 'once.settle', ...of('op2'), fence: 7 as Fence, result: resultOf('op2'), retainMs: 30_000 },
   'settle 7 too': {
     type: 'once.settle',
@@ -111,7 +112,7 @@ const commands: { readonly [name: string]: OnceCommand } = {
     retainMs: 30_000,
     unlessCompleted: true,
   },
-  'settle 6': { type: 'once.settle', ...of('op'), fence: 6 as Fence, result: resultOf('op'), retainMs: 30_000 },
+  'settle 6': { type: 'once.settle', ...of('op'), fence: 6 as Fence, result: resultOf('op'), retainMs: 30_000, orFailed: true },
 }
 
 /** state | when | command | answer | the record afterwards: `=` is the very same object. `again`: a re-sent command. */
@@ -194,7 +195,10 @@ const table = `
   A runs, hold   | 20000         | settle 7        | settled     | op done, replayed until 50100
   A runs         | 20000         | settle 7        | settled     | op done, replayed until 50100
   A done         | 5000          | settle 7        | unchanged   | =
+  A gave back    | 5000          | settle 6        | unchanged   | =
   A gave back    | 5000          | settle 7        | unchanged   | =
+  A runs         | 5000          | give up 7       | unchanged   | =
+  A gave back    | 5000          | give up 7       | settled     | op done, replayed until 35100
   op settled     | 30000         | settle 7        | unchanged   | =
   op settled     | 30000         | settle 6        | unchanged   | =
   op settled     | 30000         | settle 7 too    | unchanged   | =
@@ -297,6 +301,11 @@ describe('O14 a stuck operation has ways out besides being forgotten', () => {
         record,
         reply: { outcome: 'lost' },
       })
+  })
+
+  test.each(['unhold 7', 'forget 7'])('O14 a settle that comes after %s does not undo that decision', (decision) => {
+    const { record } = apply('A runs, hold', decision, 20_000)
+    expect(onceTransition(record, commands['give up 7'] as OnceCommand, at(30_000)).reply).toEqual({ outcome: 'unchanged' })
   })
 
   test('O14 a corrected result stays: a late copy of the former decision changes nothing, and the attempt has lost', () => {

@@ -70,7 +70,7 @@ const command = union<Command, 'type'>('type', {
   'once.abandon': { ...addressed, error: note('an error'), retainMs: optional(retainMs), pending: flag, unanswered: flag },
   'once.forget': { ...decided, unlessCompleted: flag },
   'once.unhold': decided,
-  'once.settle': { ...decided, result, retainMs, unlessCompleted: flag },
+  'once.settle': { ...decided, result, retainMs, unlessCompleted: flag, orFailed: flag },
 })
 
 /** Infinite where the sender does not know the cluster's time yet. */

@@ -106,7 +106,7 @@ export function commands(text: fc.Arbitrary<string>, ms: fc.Arbitrary<number>): 
     'once.abandon': { error: note, retainMs: maybe(ms), pending: flag, unanswered: flag },
     'once.forget': { ...decided, unlessCompleted: flag },
     'once.unhold': decided,
-    'once.settle': { ...decided, result, retainMs: ms, unlessCompleted: flag },
+    'once.settle': { ...decided, result, retainMs: ms, unlessCompleted: flag, orFailed: flag },
   }
   const all = Object.entries(fields).map(([type, own]) => ({
     arbitrary: fc.record<object>({ type: fc.constant(type), key: text, owner: text, ...own }) as fc.Arbitrary<Command>,
