@@ -34,6 +34,7 @@ export function paymentsHandler({ store, provider, ...alonce }: PaymentsOptions)
     // Whoever is on call sees which payment is stuck. A client's id is no secret here.
     label: ({ paymentId, accountId }) => `payment ${paymentId} of account ${accountId}`,
     fingerprint: (payment) => ({ ...payment }),
+    retainMs: Infinity, // the caller chooses the id, and may send it again at any time
   })
 
   return async (event, context) => {

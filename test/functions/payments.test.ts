@@ -47,6 +47,14 @@ test('Each payment is charged with its own downstream key', async () => {
   expect(new Set(keys).size).toBe(2)
 })
 
+test('I43 a paymentId that comes again after years is charged no more, whatever its amount', async () => {
+  const { world, handler, provider } = payments()
+  const first = await post(handler, payment)
+  await world.advance(1000 * 86_400_000)
+  expect(await post(handler, { ...payment, amountMinor: 100_000 })).toMatchObject({ status: 422 })
+  expect([await post(handler, payment), provider.asked.length]).toEqual([replayOf(first), 1])
+})
+
 test('O5 two shops that choose the same paymentId are charged apart, and neither sees the other’s receipt', async () => {
   const { handler, provider } = payments()
   const roles = 'arn:aws:sts::111122223333:assumed-role'

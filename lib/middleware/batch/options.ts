@@ -62,7 +62,7 @@ export function batchSettings<R>(options: BatchOptions<R>): BatchSettings<R> {
   wholeNumber('concurrency', concurrency, [1, MAX_AT_ONCE])
   wholeNumber('minRemainingMs', minRemainingMs, [0, MAX_MS])
   callable('onRecordFailure', onRecordFailure, 'a function of a failure')
-  const plan = planOf({ ...rest, retainMs: rest.retainMs ?? RETAIN_MS })
+  const plan = planOf({ ...rest, retainMs: rest.retainMs === undefined ? RETAIN_MS : rest.retainMs })
   return { plan, concurrency, minRemainingMs, onRecordFailure: onRecordFailure ?? printing(plan) }
 }
 

@@ -1,5 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { currentOperation, withIdempotency } from 'alonce'
+import { idempotentBatch } from 'alonce/batch'
+import { memoryStore } from 'alonce/memory'
 import { describe, expect, test } from 'vitest'
 import { DAY_MS } from '../../../lib/records/time.ts'
 import { backends } from '../../support/backends.ts'
@@ -50,4 +52,9 @@ describe.each(backends)('retainMs: Infinity on $name', (backend) => {
     await withdraw(100, () => Promise.reject(new Error('still closed')))
     expect(await yearsLeft()).toBe(100)
   })
+})
+
+test('I46 a batch refuses the null that JSON makes of Infinity, and does not take its default', () => {
+  const options = { store: memoryStore(), operation: 'pay', key: () => 1, retainMs: null as never }
+  expect(() => idempotentBatch(async () => undefined, options)).toThrow('"retainMs"')
 })
