@@ -1,3 +1,5 @@
+import { readable } from '../../check.ts'
+
 export class OutOfTime extends Error {}
 
 /** `unstored`: it runs again if it is delivered again. Those behind it must not have run by then, or the older change would win. */
@@ -104,6 +106,6 @@ async function outcomeOf(task: Task, { mayStart }: LoopLimits, hasRun: boolean):
     if (!mayStart()) return { as: 'out-of-time' }
     return { as: (await task.run(mayStart, hasRun)) === 'unstored' ? 'unstored' : 'done' }
   } catch (error) {
-    return error instanceof OutOfTime ? { as: 'out-of-time' } : { as: 'failed', error }
+    return readable(() => error instanceof OutOfTime) ? { as: 'out-of-time' } : { as: 'failed', error }
   }
 }

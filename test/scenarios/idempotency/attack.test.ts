@@ -836,3 +836,16 @@ test('a key has the same `this` in each call: memoize-one compares it', async ()
   for (const _ of [1, 2]) await makeIdempotent((_: Payment) => 1, { ...own(), key })(p1)
   expect(new Set(key.mock.contexts).size).toBe(1)
 })
+
+test('I29 a record that throws what can’t be looked at fails alone, and its batch ends', async () => {
+  const { proxy, revoke } = Proxy.revocable({}, {})
+  revoke()
+  const consumer = idempotentBatch(({ body }) => (body === 'odd' ? Promise.reject(proxy) : Promise.resolve()), {
+    ...own(),
+    key: ({ body }) => body,
+  })
+  const Records = ['odd', 'fine'].map((body) => ({ messageId: body, body, attributes: {} })) as never
+  expect(await consumer({ Records }, { getRemainingTimeInMillis: () => 60_000 })).toEqual({
+    batchItemFailures: [{ itemIdentifier: 'odd' }],
+  })
+})
