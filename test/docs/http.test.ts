@@ -65,3 +65,18 @@ test.each([
   }
   expect([[...debits.values()], payouts]).toEqual([[100], paidOut])
 })
+
+test('docs/guides/http.md: a request that its first step has kept is paid as it was, whatever the fingerprint misses', async () => {
+  const effects: string[] = []
+  const withdraw = async (request: Request) => {
+    const { checkpoint, attempt } = currentOperation()
+    const cents = await checkpoint('request', () => request.headers.get('cents'))
+    await checkpoint('debit', () => effects.push(`debit ${cents}`))
+    if (attempt > 1) effects.push(`payout ${cents}`)
+    return new Response(null, { status: 503 })
+  }
+  const pay = fetchIdempotency(withdraw, { store: memoryStore(), operation: 'withdraw' })
+  for (const cents of ['1', '1000'])
+    await pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k1', cents } }))
+  expect(effects).toEqual(['debit 1', 'payout 1'])
+})

@@ -1,7 +1,7 @@
 import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { describe, expect, test } from 'vitest'
-import { httpEvent } from '../scenarios/http/entrances.ts'
+import { httpEvent, restEvent } from '../scenarios/http/entrances.ts'
 
 type Sent = readonly [type: string, body: string, encoding?: string]
 
@@ -40,18 +40,27 @@ describe.each([onLambda, byFetch])('the default fingerprint, %o', (entrance) => 
     ['the type', 'application/json', ENCODED, (type) => [type, TWO_AMOUNTS]],
     ['the charset', 'utf-8', 'utf-7', (charset) => [`application/json; charset=${charset}`, TWO_AMOUNTS]],
     ['the encoding', '', 'br', (encoding) => ['application/json', TWO_AMOUNTS, encoding]],
-    ['a second type', '', `;a=b, ${ENCODED}`, (more) => [`${FORM}AAA${more}`, form('AAA', TWO_AMOUNTS)]],
-    ['a boundary before another type', 'AAA', 'BBB', (one) => [`${FORM}${one};a=b, ${ENCODED}`, `to=${form(one)}`]],
     ['a boundary that names a type', 'AAA', ENCODED, (one) => [FORM + one, form(one, TWO_AMOUNTS)]],
     ['a boundary with a field', '&cents=1&', '&cents=1000&', (one) => [FORM + one, form(one)]],
     ['a boundary within a line', 'basic', 'pro', (one) => [FORM + one, `{"plan":"plan--${one}"}`]],
     ['a boundary that only begins a line', 'AAA', 'BBB', (one) => [FORM + one, form(one, `\r\n--${one}!`)]],
     ['a boundary that is in a field too', 'AAA', 'BBB', (one) => [FORM + one, form(one, 'x--BBB')]],
+    ['a boundary after a bare line feed', '100', '1000', (one) => [FORM + one, form(one, `\n--${one}\r\n`)]],
+    ['a boundary that a parser cuts', 'AAA', 'BBB', (one) => [`${FORM}${one}=x`, form('AAA') + form('BBB', '1000')]],
+    ['a boundary that a parser unquotes', 'AAA', 'BBB', (one) => [`${FORM}'${one}'`, form('AAA') + form('BBB', '1000')]],
+    ['more parts than are looked at', 'AAA', 'BBB', (one) => [FORM + one, form(one).repeat(10_000)]],
     ['the first of two boundaries', 'AAA', 'BBB', (one) => [`${FORM}${one}; boundary=Z`, form('AAA') + form('BBB', '1000')]],
     ['a boundary that the parser ignores', 'AAA', 'BBB', (one) => [`${FORM}${one}; boundary=Z`, form('Z', form(one))]],
   ])('I43 a client can’t make another request of a failed one by %s', async (_what, first, second, sent) => {
     const send = entrance()
     expect([await send(sent(first)), await send(sent(second)), await send(sent(first))]).toEqual([503, 422, 503])
+  })
+
+  test('I43 two types or encodings are refused, and leave the key free: hosts read the first, the last, or both', async () => {
+    const send = entrance()
+    expect(await send([`application/json; a=b, ${ENCODED}`, TWO_AMOUNTS])).toBe(400)
+    expect(await send(['application/json', TWO_AMOUNTS, 'identity, br'])).toBe(400)
+    expect(await send(['application/json, application/json', TWO_AMOUNTS])).toBe(503)
   })
 
   test.each([
@@ -76,4 +85,28 @@ test('I43 a second question mark belongs to the name of a parameter', async () =
   const send = onLambda()
   const ask = (rawQueryString: string) => send(['application/json', '{}'], { rawQueryString })
   expect([await ask('?count=1000'), await ask('count=1000')]).toEqual([503, 422])
+})
+
+test('I43 two types are refused also as two lines of a REST event', async () => {
+  const multiValueHeaders = { 'Content-Type': ['application/json', ENCODED] }
+  const sent: Sent = [ENCODED, TWO_AMOUNTS]
+  expect(await onLambda()(sent, { ...restEvent({ headers: headersOf(sent), body: TWO_AMOUNTS }), multiValueHeaders })).toBe(400)
+})
+
+test.each([
+  ['#/w/1', '#/w/1000'],
+  ['/w?a=1#&cents=1', '/w?a=1#&cents=1000'],
+  ['/w/1/..', '/w/1000/..'],
+  ['/w?%63ents=1000&cents=1', '/w?cents=1000&%63ents=1'],
+  ['/w?cents=1%30%', '/w?cents=10%'],
+  ['/w?to[]=a&to=b', '/w?to=b&to[]=a'],
+])('I43 %s is not %s: routers read the URL as it was sent', async (...targets) => {
+  const handler = fetchIdempotency(() => new Response(null, { status: 503 }), options())
+  const statuses: number[] = []
+  for (const target of targets) {
+    const request = new Request('https://shop/', { method: 'POST', headers: { 'idempotency-key': 'k1' } })
+    // As adapters do.
+    statuses.push((await handler(Object.defineProperty(request, 'url', { value: `https://shop${target}` }))).status)
+  }
+  expect(statuses).toEqual([503, 422])
 })

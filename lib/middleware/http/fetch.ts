@@ -81,11 +81,14 @@ function warnOfUnread(error: unknown): void {
   emitWarning(`alonce: a request could not be read, and was refused. Each cause is told once: ${cause}`)
 }
 
+/** Not by `URL`, which drops `/1000/..` and all behind a `#`, even one in the header `Host`. A router may still read them. */
+const TARGET = /^(?:\w+:\/\/[^/\\?#]*)?([^?]*)(.*)$/s
+
 async function requestOf(request: Request): Promise<HttpRequest> {
-  const { pathname, search } = new URL(request.url)
+  const [, path = '', search = ''] = TARGET.exec(request.url) ?? []
   return {
     method: request.method.toUpperCase(),
-    path: pathname,
+    path,
     query: parsedQuery(search),
     body: request.body ? await bodyOf(request) : Buffer.alloc(0),
     header: (name) => {

@@ -2,7 +2,7 @@ import { STATUS_CODES } from 'node:http'
 import { type AlonceError, type ErrorCode, isAlonceError } from '../../errors.ts'
 import { escapePart } from '../../records/key.ts'
 import type { HttpSettings, ProblemStatuses } from './options.ts'
-import { type Asked, TOO_MANY_PARAMETERS } from './request.ts'
+import { type Asked, objectionTo } from './request.ts'
 
 /** The answer to a refused request: `application/problem+json` (RFC 9457). */
 export interface Problem {
@@ -28,8 +28,8 @@ const COME_AGAIN_MS = 1000
 export function problemOf(error: unknown, settings: HttpSettings, { key, request }: Asked): Problem | undefined {
   if (!isAlonceError(error)) return undefined
   // No other payload that can't be compared is the client's doing.
-  if (error.code === 'KEY_INVALID' && request.query === 'too-long' && !settings.fingerprint)
-    return problem(settings.statuses.badKey, error.code, { type: settings.documentationUrl, detail: TOO_MANY_PARAMETERS })
+  const objection = error.code === 'KEY_INVALID' && !settings.fingerprint && objectionTo(request)
+  if (objection) return problem(settings.statuses.badKey, error.code, { type: settings.documentationUrl, detail: objection })
   // A lease around this call must end by its error, and an old context is the server's mistake.
   if (error.code === 'LEASE_EXPIRED' && !error.key?.startsWith(`once/${escapePart(settings.plan.operation)}/`)) return undefined
   const status = STATUS_OF[error.code]

@@ -30,13 +30,27 @@ export const asked = (request: HttpRequest, original: unknown, header: string): 
 
 /** Of a query that is compared: the client chooses how many there are, and each takes time. */
 export const MAX_PARAMETERS = 1000
-export const TOO_MANY_PARAMETERS: string = `The query has more than ${MAX_PARAMETERS} parameters. Send fewer, or send them in the body.`
+const TOO_MANY_PARAMETERS = `The query has more than ${MAX_PARAMETERS} parameters. Send fewer, or send them in the body.`
 
-/** Decoding makes one character of all bytes that are no UTF-8: then the text itself counts too. */
+const PLAIN_PARAMETER = /^[\w.-]+=[\w.,:~-]*$/
+
+/** `text` begins with its `?`. Routers decode in many ways: unless there is nothing to decode, the text itself counts too. */
 export function parsedQuery(text: string): HttpRequest['query'] {
-  if (text.split('&', MAX_PARAMETERS + 1).length > MAX_PARAMETERS) return 'too-long'
+  const sent = text.slice(1).split('&', MAX_PARAMETERS + 1)
+  if (sent.length > MAX_PARAMETERS) return 'too-long'
   const pairs = [...new URLSearchParams(text)]
-  return pairs.some((pair) => pair[0].includes('\ufffd') || pair[1].includes('\ufffd')) ? [...pairs, ['', text]] : pairs
+  return pairs.length === 0 || sent.every((one) => PLAIN_PARAMETER.test(one)) ? pairs : [...pairs, ['', text]]
+}
+
+/** Why the default fingerprint can't compare this request, for its client. */
+export function objectionTo({ query, header }: HttpRequest): string | undefined {
+  if (query === 'too-long') return TOO_MANY_PARAMETERS
+  // Hosts read the first, the last or all of them, and may not tell us whether they came in one line.
+  const twice = ['Content-Type', 'Content-Encoding'].find((name) => {
+    const values = header(name).join().split(',')
+    return new Set(values.map((value) => value.trim())).size > 1
+  })
+  return twice && `The header ${twice} has more than one value. Send it once, and without a comma.`
 }
 
 /**
@@ -46,7 +60,8 @@ export function parsedQuery(text: string): HttpRequest['query'] {
  */
 export function defaultFingerprint(request: HttpRequest): Payload {
   const { method, path, query } = request
-  if (query === 'too-long') throw new AlonceError('KEY_INVALID', TOO_MANY_PARAMETERS)
+  const objection = objectionTo(request)
+  if (objection || query === 'too-long') throw new AlonceError('KEY_INVALID', objection ?? TOO_MANY_PARAMETERS)
   const { type, body } = withoutBoundary({ type: request.header('content-type').join(', '), body: request.body })
   // They choose the parser, and the same bytes can be two amounts for two parsers.
   const reading = [type, ...request.header('content-encoding')]
@@ -68,10 +83,12 @@ interface Content {
   readonly body: Uint8Array
 }
 
-/** RFC 2046, section 5.1.1, without space and comma. */
-const BOUNDARY = /;\s*boundary=("?)([\w'()+./:=?-]{1,70})\1(?=;|$)/i
-/** Parsers disagree on a list of types and on a second boundary, and some look for their type anywhere in the header. */
-const isAmbiguous = (type: string): boolean => /,|urlencoded/i.test(type) || type.split(/boundary\s*[*=]/i).length > 2
+/** What clients use of RFC 2046, section 5.1.1. */
+const BOUNDARY = /;\s*boundary=("?)([\w+./=-]{1,70})\1(?=;|$)/i
+/** The client chooses how many there are, and each takes time and memory. */
+const MAX_PARTS = 10_000
+/** Parsers disagree on a second boundary, and some look for their type anywhere in the header. */
+const isAmbiguous = (type: string): boolean => /urlencoded/i.test(type) || type.split(/boundary\s*[*=]/i).length > 2
 
 /**
  * Clients draw a new one whenever they send a form. A 422 would tell them to pay again, under a new key. But the client chooses it, so it
@@ -81,11 +98,13 @@ function withoutBoundary(content: Content): Content {
   const { type, body } = content
   const [, , boundary] = BOUNDARY.exec(type) ?? []
   if (boundary === undefined || !/^multipart\//i.test(type) || isAmbiguous(type)) return content
-  const parts = `\n${Buffer.from(body).toString('latin1')}`.split(`\n--${boundary}`)
-  if (parts.some((part) => part.includes(boundary) || !/^(--)?\r?(\n|$)/.test(part))) return content
+  const parts = `\r\n${Buffer.from(body).toString('latin1')}`.split(`\r\n--${boundary}`, MAX_PARTS + 1)
+  if (parts.length > MAX_PARTS || parts.some((part) => part.includes(boundary) || !/^(--)?(\r\n|$)/.test(part))) return content
   const rest = Buffer.from(parts.map((part) => `${part.length}:${part}`).join(''), 'latin1')
+  // Some parsers read a boundary only up to a `=`.
+  const stem = boundary.slice(0, boundary.indexOf('=') + 1)
   // No header has a line break, so no request that is compared as it is can look like this one.
-  return { type: type.replace(BOUNDARY, '\n'), body: rest }
+  return { type: type.replace(BOUNDARY, `\n${stem}`), body: rest }
 }
 
 /** What the header says. A wrong one is an expected outcome: the answer says why. */
