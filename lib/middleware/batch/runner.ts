@@ -85,7 +85,7 @@ function isForeign(record: unknown, own: string): boolean {
 }
 
 function recordsOf<R>(event: { readonly Records: readonly R[] }, own: string): readonly R[] {
-  if (Array.isArray(event?.Records) && !event.Records.some((record) => isForeign(record, own))) return event.Records
+  if (Array.isArray(event?.Records) && !event.Records.some((record) => isForeign(record, own))) return [...event.Records]
   const message = `The event has no Records of ${own}: a batch handler belongs behind its own kind of queue or stream, and gets its events as they are.`
   throw new AlonceError('CONFIG_INVALID', message, { option: 'event' })
 }

@@ -849,3 +849,15 @@ test('I29 a record that throws what can’t be looked at fails alone, and its ba
     batchItemFailures: [{ itemIdentifier: 'odd' }],
   })
 })
+
+test('I23 a handler that sorts the event’s records changes nothing of what is reported', async () => {
+  const Records = ['bad', 'fine'].map((body) => ({ messageId: body, body, attributes: {} }))
+  const onRecordFailure = vi.fn()
+  const consumer = idempotentBatch(async ({ body }) => (body === 'bad' ? Promise.reject(new Error('no')) : Records.reverse()), {
+    ...own(),
+    key: ({ body }) => body,
+    onRecordFailure,
+  })
+  await consumer({ Records } as never, { getRemainingTimeInMillis: () => 60_000 })
+  expect(onRecordFailure.mock.calls).toMatchObject([[{ record: { body: 'bad' } }]])
+})
