@@ -45,7 +45,7 @@ interface Intervention {
   readonly question: string
   readonly done: string
   /** What follows from it, printed afterwards. */
-  readonly consequence?: string
+  consequence?(shown: RecordView): string | undefined
   /** Why there is nothing to do. `undefined`: there is. */
   obstacle(view: RecordView, record: AlonceRecord): string | undefined
   commandOf(decision: Decision, shown: AlonceRecord): LockBreak | OnceForget | OnceUnhold | OnceSettle
@@ -63,10 +63,10 @@ const NEW_KEYS =
 const forgetting = ({ running, completed, yes }: ForgetOptions): Intervention => ({
   question: `Forget this operation? ${NEW_KEYS}`,
   done: 'forgotten',
-  consequence: NEW_KEYS,
+  consequence: () => NEW_KEYS,
   obstacle: (view) => {
     if (view.kind !== 'once' || view.owner === undefined)
-      return 'There is nothing to forget: the operation is not running and has no result. Checkpoints that it has left stay.'
+      return 'There is nothing to forget: the operation is not running and has no result. Checkpoints that it has left stay. To end one that has failed, use: alonce settle'
     if (view.state === 'completed' && yes && !completed)
       return 'The operation is completed, perhaps since you looked. If it may run once more, add --completed.'
     if (completed && (view.state === 'stuck' || view.state === 'expired'))
@@ -82,7 +82,7 @@ const STILL_RUNNING = 'The attempt is still running. Decide when its lease has e
 const RETRY: Intervention = {
   question: `Let this operation run again? ${SAME_KEYS}`,
   done: 'free to run again',
-  consequence: SAME_KEYS,
+  consequence: () => SAME_KEYS,
   obstacle: ({ state }) => {
     if (state === 'stuck') return undefined
     if (state === 'running') return STILL_RUNNING
@@ -96,12 +96,17 @@ const RETRY: Intervention = {
 const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleOptions): Intervention => ({
   question: 'Settle this operation? It does not run again, and every call gets the result that you gave.',
   done: 'settled',
+  consequence: (shown) =>
+    shown.kind === 'once' && shown.checkpoints.length > 0
+      ? `The record no longer tells that it had these checkpoints: ${printable(shown.checkpoints.join(', '))}`
+      : undefined,
   obstacle: (view, record) => {
     const { state, fence, intervention } = view
     if (state === 'stuck' || state === 'expired') return undefined
     if (state === 'running') return STILL_RUNNING
     if (isFailed(record)) return undefined
-    if (state !== 'completed') return 'There is nothing to settle: no attempt ended without an outcome.'
+    if (state !== 'completed')
+      return 'There is nothing to settle: the record is free, and the next call runs. An "alonce retry" or "forget" can’t be taken back.'
     if (view.kind === 'once' && view.result?.form !== 'value')
       return again
         ? undefined
@@ -163,7 +168,7 @@ interface Target {
 
 /** Shows the record, asks for confirmation, and changes the record if it still has the fence that was shown. */
 async function intervene(session: Session, intervention: Intervention, { key, options }: Target): Promise<number> {
-  const { question, done, consequence } = intervention
+  const { question, done } = intervention
   const { reason, by } = checkAudit(session, options)
   const backend = await session.open()
   const record = await backend.read(key)
@@ -197,6 +202,7 @@ async function intervene(session: Session, intervention: Intervention, { key, op
     { outcome, key, fence, reason, by },
     `${key} is ${done} (fence ${fence}, by ${printable(by)}: ${printable(reason)})\n`,
   )
+  const consequence = intervention.consequence?.(view)
   if (consequence !== undefined && !session.json) session.note(consequence)
   return STATUS.done
 }
@@ -205,7 +211,7 @@ async function send(session: Session, { store }: Backend, command: ReturnType<In
   try {
     return (await store.execute(command)).outcome
   } catch (error) {
-    if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied !== false)
+    if (isAlonceError(error) && (error.maybeApplied ?? error.code === 'STORE_UNAVAILABLE'))
       session.note(
         `It may have been applied, or may be later, whatever alonce get shows: count on that. Repeat it only with --fence ${command.fence}, or it may hit what has begun since.`,
       )

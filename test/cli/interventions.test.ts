@@ -167,7 +167,10 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
   test('settle: a wrong result can be corrected, an attempt’s own can not', async () => {
     const { cli, refund, seen } = await stuck()
     const settle = (...args: readonly string[]) => cli.run('settle', 'refund', 'r-1', '--result', ...args, ...WHY)
-    expect(await settle('{"reciept":"re_1"}')).toMatchObject({ status: 0, err: '' })
+    expect(await settle('{"reciept":"re_1"}')).toMatchObject({
+      status: 0,
+      err: expect.stringMatching(/^alonce: .* checkpoints: looked\n$/),
+    })
     // A second person on call, who has seen it stuck too.
     expect(await settle('{"receipt":"re_2"}')).toMatchObject({ status: 4, err: expect.stringMatching(/by ann.*--again/) })
     expect(await settle('{"receipt":"re_1"}', '--again')).toMatchObject({ status: 0, err: '' })

@@ -13,7 +13,7 @@ import type { CliHost } from '../../lib/cli/host.ts'
 import { alonce } from '../../lib/cli/program.ts'
 import { redisFindings } from '../../lib/cli/rows/redis.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
-import { acquireLock, type CrashedAttempt, withIdempotency, withLock } from '../../lib/index.ts'
+import { acquireLock, type CrashedAttempt, type Operation, withIdempotency, withLock } from '../../lib/index.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
@@ -184,11 +184,13 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
 
   test.skipIf(missing)('O14 settle ends an operation that has failed, so that a refunded order is not shipped', async () => {
     const { run, store } = await opened()
-    const order = (fn: () => unknown) => withIdempotency({ store, operation: 'order', key: 'o1' }, fn)
-    await expect(order(() => Promise.reject(new Error('out of stock')))).rejects.toThrow('stock')
+    const order = (fn: (operation: Operation) => unknown) => withIdempotency({ store, operation: 'order', key: 'o1' }, fn)
+    await expect(
+      order(({ checkpoint }) => checkpoint('charge', () => 1).then(() => Promise.reject(new Error('out of stock')))),
+    ).rejects.toThrow('stock')
     const settle = ['settle', 'order', 'o1', '--result', '"refunded"', '--reason', 'case 7', '--retain', '2678400000ms', '--yes']
     expect(await run(...settle, '--fence', '1')).toMatchObject({ status: 4 })
-    expect(await run(...settle)).toMatchObject({ status: 0 })
+    expect(await run(...settle)).toMatchObject({ status: 0, err: expect.stringContaining('checkpoints: charge') })
     expect(await order(() => 'shipped')).toBe('refunded')
   })
 
