@@ -50,7 +50,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   readonly fingerprint?: ((...args: A) => Payload) | undefined
   /**
    * Raise it when a deployment changes what `fingerprint` returns: fingerprints of different versions are not compared, so that a
-   * request that is repeated across the deployment still counts. Default: 0.
+   * request that is repeated across the deployment still counts. Every older key then takes any payload, so not where clients
+   * choose the keys of payments. Default: 0.
    */
   readonly fingerprintVersion?: number | undefined
   /**
