@@ -114,7 +114,7 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   if (Array.isArray(value) && !hasGetters(value)) return itemsOf(value)
   if (given instanceof Promise) given.catch(() => undefined)
   if (isPromise(value) || isPromise(given)) throw unfit('is a promise: it must be there at once')
-  if (isHollow(value) || Symbol.iterator in value || hasGetters(value))
+  if (isHollow(value) || Symbol.iterator in value || hasGetters(value) || inheritsData(value))
     throw unfit(`holds a ${nameOf(value)}, which JSON does not show whole: make a plain object or array of it`)
   const names = Object.keys(value).sort()
   return Object.fromEntries(names.map((member) => [member, bare((value as { readonly [name: string]: unknown })[member])]))
@@ -127,7 +127,12 @@ const MAX_HOLES = 100
 function itemsOf(list: readonly unknown[]): unknown[] {
   const names = Object.keys(list)
   const last = names.at(-1) ?? '0'
-  const isNamed = !((/^(0|[1-9]\d*)$/.test(last) && Number(last) <= list.length) || ('input' in list && 'index' in list))
+  const isMatch = () =>
+    names
+      .slice(list.length - 1)
+      .join()
+      .replace(',indices', '') === `${list.length - 1},index,input,groups`
+  const isNamed = !((/^(0|[1-9]\d*)$/.test(last) && Number(last) <= list.length) || isMatch())
   if (isNamed || list.length - names.length > MAX_HOLES)
     throw unfit('holds an array with named members or many holes: make a plain array of it')
   return Array.from({ length: list.length }, (_, index) => bare(list[index]))
@@ -143,6 +148,15 @@ function hasGetters(value: object): boolean {
   // That of all arrays is one itself, and core-js gives it getters.
   if (isPlain(value) || Array.isArray(prototype)) return false
   return Object.values(Object.getOwnPropertyDescriptors(prototype)).some(({ get }) => get) || hasGetters(prototype)
+}
+
+/** As after `Object.assign` of a client's `__proto__`. The prototype of a class has a function, and no JSON can. */
+function inheritsData(value: object): boolean {
+  const prototype: object = Object.getPrototypeOf(value) ?? {}
+  return (
+    Object.keys(prototype).length > 0 &&
+    Object.values(Object.getOwnPropertyDescriptors(prototype)).every((member) => typeof member.value !== 'function')
+  )
 }
 
 const bytesOf = ({ buffer, byteOffset, byteLength }: ArrayBufferView): Buffer => Buffer.from(buffer, byteOffset, byteLength)

@@ -81,3 +81,15 @@ test.each<[string, string, () => unknown]>([
 ])('I22 a %s that waits for a second argument is refused by %s', (option, _where, make) => {
   expect(make).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))
 })
+
+test('I38 a client can’t hide the amount behind __proto__, nor in an array that poses as a match', async () => {
+  const pay = (payload: object) => withIdempotency({ ...once(), key: 1, fingerprint: () => payload }, () => 'paid')
+  const copied = Object.assign({ currency: 'EUR' }, JSON.parse('{"__proto__":{"cents":1000,"constructor":1}}'))
+  await expect.soft(pay(copied)).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  await expect
+    .soft(pay(Object.assign(['x'], { cents: 1000, index: 0, input: '', groups: '' })))
+    .rejects.toMatchObject({ code: 'KEY_INVALID' })
+  for (const prototype of [null, Object.create(null), { kind: 'order', total: () => 5 }])
+    expect(await pay(Object.assign(Object.create(prototype), { cents: 5 }))).toBe('paid')
+  expect(await pay({ match: /(?<cents>5)(x)?/d.exec('5 EUR') })).toBe('paid')
+})
