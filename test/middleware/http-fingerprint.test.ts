@@ -46,9 +46,20 @@ describe.each([onLambda, byFetch])('the default fingerprint, %o', (entrance) => 
     ['a boundary that only begins a line', 'AAA', 'BBB', (one) => [FORM + one, form(one, `\r\n--${one}!`)]],
     ['a boundary that is in a field too', 'AAA', 'BBB', (one) => [FORM + one, form(one, 'x--BBB')]],
     ['a boundary after a bare line feed', '100', '1000', (one) => [FORM + one, form(one, `\n--${one}\r\n`)]],
-    ['a boundary that a parser cuts', 'AAA', 'BBB', (one) => [`${FORM}${one}=x`, form('AAA') + form('BBB', '1000')]],
-    ['a boundary that a parser unquotes', 'AAA', 'BBB', (one) => [`${FORM}'${one}'`, form('AAA') + form('BBB', '1000')]],
+    [
+      'a boundary that a parser cuts',
+      'AAA',
+      'BBB',
+      (one) => [`${FORM}${one}=x`, form(`${one}=x`) + form('AAA') + form('BBB', '1000')],
+    ],
+    [
+      'a boundary that a parser unquotes',
+      'AAA',
+      'BBB',
+      (one) => [`${FORM}'${one}'`, form(`'${one}'`) + form('AAA') + form('BBB', '1000')],
+    ],
     ['more parts than are looked at', 'AAA', 'BBB', (one) => [FORM + one, form(one).repeat(10_000)]],
+    ['a boundary that delimits nothing', 'zz', 'application/json', (one) => [FORM + one, TWO_AMOUNTS]],
     ['the first of two boundaries', 'AAA', 'BBB', (one) => [`${FORM}${one}; boundary=Z`, form('AAA') + form('BBB', '1000')]],
     ['a boundary that the parser ignores', 'AAA', 'BBB', (one) => [`${FORM}${one}; boundary=Z`, form('Z', form(one))]],
   ])('I43 a client can’t make another request of a failed one by %s', async (_what, first, second, sent) => {
@@ -64,14 +75,17 @@ describe.each([onLambda, byFetch])('the default fingerprint, %o', (entrance) => 
   })
 
   test.each([
-    [`${FORM}%`, '----WebKitFormBoundary7MA4YWxk'],
+    [`${FORM}%`, '----WebKitFormBoundary7MA4YWx1'],
     [`${FORM}"%"`, '----=_Part_0_1.17'],
-    [`${FORM}%; charset=UTF-8`, 'dart-http-boundary-a+b_c.d'],
+    [`${FORM}%; charset=UTF-8`, 'dart-http-boundary-a+b_c.1'],
+    [`${FORM}"%"`, 'boundary_.oOo._M1Iz=='],
+    [`${FORM}"%"`, 'uuid:1f0c'],
+    [`${FORM}%`, '*****1700*****'],
     ['multipart/mixed;charset=UTF-8;boundary=%', 'q1-Zr/x'],
   ])('a new boundary in %s makes no other request', async (type, stem) => {
     const send = entrance()
     const sent = (boundary: string, cents: string): Sent => [type.replace('%', boundary), form(boundary, cents)]
-    const statuses = [await send(sent(stem, '1')), await send(sent(`${stem}2`, '1')), await send(sent(stem, '2'))]
+    const statuses = [await send(sent(stem, '1')), await send(sent(stem.replace('1', '2'), '1')), await send(sent(stem, '2'))]
     expect(statuses).toEqual([503, 503, 422])
   })
 })
@@ -96,6 +110,7 @@ test('I43 two types are refused also as two lines of a REST event', async () => 
 test.each([
   ['#/w/1', '#/w/1000'],
   ['/w?a=1#&cents=1', '/w?a=1#&cents=1000'],
+  ['&cents=1&/w?a', '&cents=1000&/w?a'],
   ['/w/1/..', '/w/1000/..'],
   ['/w?%63ents=1000&cents=1', '/w?cents=1000&%63ents=1'],
   ['/w?cents=1%30%', '/w?cents=10%'],

@@ -227,6 +227,7 @@ function requestOf(event: unknown): HttpRequest {
       // A copy: `buffer` would else be Node's pool, with the bytes of other requests.
       return Buffer.from(new Uint8Array(bodyOf(given)).buffer)
     },
+    isParsed: typeof given.body === 'object',
     header: (name) => headerOf(given, name.toLowerCase()),
   }
 }

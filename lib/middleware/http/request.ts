@@ -10,6 +10,8 @@ export interface HttpRequest {
   /** `too-long`: beyond `MAX_PARAMETERS`, and not read. */
   readonly query: 'too-long' | readonly (readonly [name: string, value: string])[]
   readonly body: Uint8Array
+  /** A middleware has parsed the body, which is now the JSON of that. */
+  readonly isParsed?: boolean
   /** All values of a header, in whatever case its name was sent. */
   header(name: string): readonly string[]
 }
@@ -62,7 +64,7 @@ export function defaultFingerprint(request: HttpRequest): Payload {
   const { method, path, query } = request
   const objection = objectionTo(request)
   if (objection || query === 'too-long') throw new AlonceError('KEY_INVALID', objection ?? TOO_MANY_PARAMETERS)
-  const { type, body } = withoutBoundary({ type: request.header('content-type').join(', '), body: request.body })
+  const { type, body } = withoutBoundary(request)
   // They choose the parser, and the same bytes can be two amounts for two parsers.
   const reading = [type, ...request.header('content-encoding')]
   // These keep the fingerprint that they had before the two headers counted.
@@ -83,8 +85,8 @@ interface Content {
   readonly body: Uint8Array
 }
 
-/** What clients use of RFC 2046, section 5.1.1. */
-const BOUNDARY = /;\s*boundary=("?)([\w+./=-]{1,70})\1(?=;|$)/i
+/** What clients use of RFC 2046, section 5.1.1, and `*`. */
+const BOUNDARY = /;\s*boundary=("?)([\w*+./:=-]{1,70})\1(?=;|$)/i
 /** The client chooses how many there are, and each takes time and memory. */
 const MAX_PARTS = 10_000
 /** Parsers disagree on a second boundary, and some look for their type anywhere in the header. */
@@ -94,15 +96,17 @@ const isAmbiguous = (type: string): boolean => /urlencoded/i.test(type) || type.
  * Clients draw a new one whenever they send a form. A 422 would tell them to pay again, under a new key. But the client chooses it, so it
  * is left out only where it does nothing but delimit the parts.
  */
-function withoutBoundary(content: Content): Content {
-  const { type, body } = content
+function withoutBoundary({ header, body, isParsed }: HttpRequest): Content {
+  const type = header('content-type').join(', ')
+  const content = { type, body }
   const [, , boundary] = BOUNDARY.exec(type) ?? []
   if (boundary === undefined || !/^multipart\//i.test(type) || isAmbiguous(type)) return content
   const parts = `\r\n${Buffer.from(body).toString('latin1')}`.split(`\r\n--${boundary}`, MAX_PARTS + 1)
-  if (parts.length > MAX_PARTS || parts.some((part) => part.includes(boundary) || !/^(--)?(\r\n|$)/.test(part))) return content
+  if (parts.length > MAX_PARTS || (parts.length === 1 && !isParsed)) return content
+  if (parts.some((part) => part.includes(boundary) || !/^(--)?(\r\n|$)/.test(part))) return content
   const rest = Buffer.from(parts.map((part) => `${part.length}:${part}`).join(''), 'latin1')
   // Some parsers read a boundary only up to a `=`.
-  const stem = boundary.slice(0, boundary.indexOf('=') + 1)
+  const stem = boundary.split('=', 1).filter((cut) => parts.some((part) => part.includes(cut)))
   // No header has a line break, so no request that is compared as it is can look like this one.
   return { type: type.replace(BOUNDARY, `\n${stem}`), body: rest }
 }
