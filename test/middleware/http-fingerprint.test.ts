@@ -1,6 +1,8 @@
 import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { describe, expect, test } from 'vitest'
+import { onceKey } from '../../lib/idempotency/key.ts'
+import type { OnceRecord } from '../../lib/records/record.ts'
 import { httpEvent, restEvent } from '../scenarios/http/entrances.ts'
 
 type Sent = readonly [type: string, body: string, encoding?: string]
@@ -124,4 +126,19 @@ test.each([
     statuses.push((await handler(Object.defineProperty(request, 'url', { value: `https://shop${target}` }))).status)
   }
   expect(statuses).toEqual([503, 422])
+})
+
+test('JSON and an empty body keep the fingerprints that stored records have: another would refuse their repetitions', async () => {
+  const storedFor = async (sent: Sent) => {
+    const given = options()
+    const request = new Request('https://shop/pay?b=2&a=1', { method: 'POST', headers: headersOf(sent), body: sent[1] })
+    await fetchIdempotency(() => new Response(), given)(request)
+    return ((await given.store.read(onceKey('pay', { key: 'k1' }))) as OnceRecord).fingerprint
+  }
+  expect([await storedFor(['application/json', '{}']), await storedFor([ENCODED, ''])]).toMatchInlineSnapshot(`
+    [
+      "0:Ix6PLx0C5vw6wItoLt_av-rIZ31hRnGzW2eZFl-tTSM",
+      "0:jSotSBm1cwvIGAu7USlowj1R-4DuJe1hOJC0aJ_iw_M",
+    ]
+  `)
 })
