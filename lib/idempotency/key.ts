@@ -142,21 +142,21 @@ function itemsOf(list: readonly unknown[]): unknown[] {
 const bare = (value: unknown): unknown =>
   Buffer.isBuffer(value) ? new Uint8Array(value.buffer, value.byteOffset, value.length) : value
 
+const membersOf = (prototype: object): PropertyDescriptor[] => Object.values(Object.getOwnPropertyDescriptors(prototype))
+
 /** Those of a class are no part of its instance's JSON. Private fields aren't either, and can't be seen. */
 function hasGetters(value: object): boolean {
   const prototype: object = Object.getPrototypeOf(value)
   // That of all arrays is one itself, and core-js gives it getters.
   if (isPlain(value) || Array.isArray(prototype)) return false
-  return Object.values(Object.getOwnPropertyDescriptors(prototype)).some(({ get }) => get) || hasGetters(prototype)
+  return membersOf(prototype).some(({ get }) => get) || hasGetters(prototype)
 }
 
 /** As after `Object.assign` of a client's `__proto__`. The prototype of a class has a function, and no JSON can. */
 function inheritsData(value: object): boolean {
-  const prototype: object = Object.getPrototypeOf(value) ?? {}
-  return (
-    Object.keys(prototype).length > 0 &&
-    Object.values(Object.getOwnPropertyDescriptors(prototype)).every((member) => typeof member.value !== 'function')
-  )
+  const prototype: object = Object.getPrototypeOf(value)
+  if (!prototype || membersOf(prototype).some((member) => typeof member.value === 'function')) return false
+  return Object.keys(prototype).length > 0 || inheritsData(prototype)
 }
 
 const bytesOf = ({ buffer, byteOffset, byteLength }: ArrayBufferView): Buffer => Buffer.from(buffer, byteOffset, byteLength)

@@ -86,6 +86,8 @@ test('I38 a client can’t hide the amount behind __proto__, nor in an array tha
   const pay = (payload: object) => withIdempotency({ ...once(), key: 1, fingerprint: () => payload }, () => 'paid')
   const copied = Object.assign({ currency: 'EUR' }, JSON.parse('{"__proto__":{"cents":1000,"constructor":1}}'))
   await expect.soft(pay(copied)).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  const farther = Object.assign(Object.create(Object.create({ cents: 1000 })), { currency: 'EUR' })
+  await expect.soft(pay(farther)).rejects.toMatchObject({ code: 'KEY_INVALID' })
   await expect
     .soft(pay(Object.assign(['x'], { cents: 1000, index: 0, input: '', groups: '' })))
     .rejects.toMatchObject({ code: 'KEY_INVALID' })
