@@ -339,7 +339,7 @@ test('V1 tenants whose rows have the same key and version: a release of one free
 })
 
 test('where tenants are kept apart, a duplicate leaves no copy of the running operation in memory', () => {
-  const seen = new LastSeen(true, () => 0)
+  const seen = new LastSeen(true)
   const record = { kind: 'once', owner: 'a', checkpoints: {} } as AlonceRecord
   for (const owner of 'ab') seen.remember({ key, owner }, record)
   expect([...'ab'].map((owner) => seen.recall({ key, owner }))).toEqual([record, undefined])
@@ -350,24 +350,12 @@ test.each<[string, object]>([
   ['the holders of a semaphore', { kind: 'lock', pool: { members: { ...Array(1000).fill({}) } } }],
   ['the waiters of a lock', { kind: 'lock', queue: Array(1000).fill({}) }],
 ])('%s do not fill the memory: the oldest are forgotten', (_what, large) => {
-  const seen = new LastSeen(false, () => 0)
+  const seen = new LastSeen(false)
   const askers = Array.from({ length: 1000 }, (_, at) => ({ key: lockKey(at) }))
   // Twice: what takes the place of a record must not count beside it.
   for (const asker of askers) for (const _ of [1, 2]) seen.remember(asker, large as AlonceRecord)
   const kept = askers.map((asker) => seen.recall(asker) !== undefined)
   expect([kept.slice(0, 700).includes(true), kept.slice(-100).includes(false)]).toEqual([false, false])
-})
-
-test.each([
-  ['its own running attempts: their results would have to wait for a download', 'a', 1000, true],
-  ['no attempt whose lease has ended', 'a', 3000, false],
-  ['no attempt of another owner', 'b', 1000, false],
-])('beyond its limit, the memory keeps %s', (_what, owner, nowMs, isKept) => {
-  const seen = new LastSeen(false, () => nowMs)
-  const record: object = { kind: 'once', owner: 'a', expiresAtMs: 2000, checkpoints: { quote: 'x'.repeat(200_000) } }
-  for (let at = 0; at < 1000; at++)
-    for (const asker of [owner, 'duplicate']) seen.remember({ key: lockKey(at), owner: asker }, record as AlonceRecord)
-  expect(seen.recall({ key: lockKey(0), owner }) !== undefined).toBe(isKept)
 })
 
 test('I33 a database that takes no writes still replays: a duplicate does not run unprotected', async () => {

@@ -110,7 +110,7 @@ class RowStore implements Store {
     const { activity } = this.#lanes
     rows.watch?.((rest) => activity.note(rest))
     this.#connection = { rows, clock, activity, ...settings }
-    this.#seen = new LastSeen(rows.followsCaller ?? true, () => clock.read().earliest)
+    this.#seen = new LastSeen(rows.followsCaller ?? true)
     this.#turns = new Turns(runtime.timer)
     if (rows.within) {
       const within = rows.within.bind(rows)
