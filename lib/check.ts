@@ -45,6 +45,16 @@ export function isPlain(value: object): boolean {
   return prototype === null || Object.getPrototypeOf(prototype) === null
 }
 
+const FAR_INDEX = 2 ** 30
+
+/** `Object.fromEntries` for a client's names. V8 gives `{ 999: 0 }` an array of 12 KB, unless the object has had a far index. */
+export function objectOf(entries: readonly (readonly [string, unknown])[]): object {
+  if (!entries.some(([name]) => Number(name) > 0)) return Object.fromEntries(entries)
+  const object = Object.fromEntries([[FAR_INDEX, entries], ...entries])
+  if (object[FAR_INDEX] === entries) delete object[FAR_INDEX]
+  return object
+}
+
 /** The methods of a class are lost when its instance is copied: a "scope" or "fingerprint" among them would be gone without a word. */
 export function refuseInstance(options: object, entrance: string): void {
   if (typeof options === 'object' && options !== null && isPlain(options)) return

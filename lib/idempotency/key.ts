@@ -1,4 +1,4 @@
-import { isPlain } from '../check.ts'
+import { isPlain, objectOf } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
 import { canonicalKey, escapePart, type KeyPart, MAX_CANONICAL_CHARS, PROMISE } from '../records/key.ts'
@@ -111,13 +111,13 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   if (typeof value === 'number') checkNumber(value)
   if (typeof value === 'string') checkText(value)
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value) && !hasGetters(value)) return itemsOf(value)
+  if (Array.isArray(value) && !hasGetters(value) && !inheritsData(value)) return itemsOf(value)
   if (given instanceof Promise) given.catch(() => undefined)
   if (isPromise(value) || isPromise(given)) throw unfit('is a promise: it must be there at once')
   if (isHollow(value) || Symbol.iterator in value || hasGetters(value) || inheritsData(value))
     throw unfit(`holds a ${nameOf(value)}, which JSON does not show whole: make a plain object or array of it`)
   const names = Object.keys(value).sort()
-  return Object.fromEntries(names.map((member) => [member, bare((value as { readonly [name: string]: unknown })[member])]))
+  return objectOf(names.map((member) => [member, bare((value as { readonly [name: string]: unknown })[member])]))
 }
 
 /** One field of a form, `x[4000000000]`, makes an array whose JSON would fill the memory. */
@@ -128,10 +128,7 @@ function itemsOf(list: readonly unknown[]): unknown[] {
   const names = Object.keys(list)
   const last = names.at(-1) ?? '0'
   const isMatch = () =>
-    names
-      .slice(list.length - 1)
-      .join()
-      .replace(',indices', '') === `${list.length - 1},index,input,groups`
+    names[list.length - 1] === `${list.length - 1}` && /^index,input,groups(,indices)?$/.test(names.slice(list.length).join())
   const isNamed = !((/^(0|[1-9]\d*)$/.test(last) && Number(last) <= list.length) || isMatch())
   if (isNamed || list.length - names.length > MAX_HOLES)
     throw unfit('holds an array with named members or many holes: make a plain array of it')
@@ -155,8 +152,9 @@ function hasGetters(value: object): boolean {
 /** As after `Object.assign` of a client's `__proto__`. The prototype of a class has a function, and no JSON can. */
 function inheritsData(value: object): boolean {
   const prototype: object = Object.getPrototypeOf(value)
-  if (!prototype || membersOf(prototype).some((member) => typeof member.value === 'function')) return false
-  return Object.keys(prototype).length > 0 || inheritsData(prototype)
+  // Descriptors last: they are slow, and the client chooses how many objects there are.
+  const hasData = prototype !== null && (Object.keys(prototype).length > 0 || inheritsData(prototype))
+  return hasData && membersOf(prototype).every((member) => typeof member.value !== 'function')
 }
 
 const bytesOf = ({ buffer, byteOffset, byteLength }: ArrayBufferView): Buffer => Buffer.from(buffer, byteOffset, byteLength)

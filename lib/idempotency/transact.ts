@@ -1,4 +1,4 @@
-import { isPlain, readable } from '../check.ts'
+import { isPlain, objectOf, readable } from '../check.ts'
 import { type AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import { atMost } from '../runtime.ts'
 import type { TokenCompletion, TransactItem, Within } from '../stores/transaction.ts'
@@ -17,7 +17,7 @@ function copyOf(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(copyOf)
   if (value instanceof Set) return new Set(value)
   if (!value || typeof value !== 'object' || !isPlain(value)) return value
-  return Object.fromEntries(Object.entries(value).map(([name, member]) => [name, copyOf(member)]))
+  return objectOf(Object.entries(value).map(([name, member]) => [name, copyOf(member)]))
 }
 
 /**

@@ -95,3 +95,11 @@ test('I38 a client can’t hide the amount behind __proto__, nor in an array tha
     expect(await pay(Object.assign(Object.create(prototype), { cents: 5 }))).toBe('paid')
   expect(await pay({ match: /(?<cents>5)(x)?/d.exec('5 EUR') })).toBe('paid')
 })
+
+test.each([
+  ['one name with commas', Object.assign([], { 2: 'x', cents: 1000, '2,index,input,groups': '' })],
+  ['__proto__', Object.assign(['x'], JSON.parse('{"__proto__":{"cents":1000}}'))],
+])('I38 nor in an array, by %s', async (_how, payload) => {
+  const paid = withIdempotency({ ...once(), key: 1, fingerprint: () => payload }, () => 'paid')
+  await expect(paid).rejects.toMatchObject({ code: 'KEY_INVALID' })
+})
