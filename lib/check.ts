@@ -31,7 +31,11 @@ export const MAX_LABEL_CHARS = 256
 
 /** Cut, not refused: it may be a customer's text, in a call that follows an effect. */
 export const labelText = (label: string | undefined): string | undefined =>
-  shortText('label', typeof label === 'string' ? label.slice(0, MAX_LABEL_CHARS).toWellFormed() : label, MAX_LABEL_CHARS)
+  shortText(
+    'label',
+    typeof label === 'string' ? detached(label.slice(0, MAX_LABEL_CHARS).toWellFormed()) : label,
+    MAX_LABEL_CHARS,
+  )
 
 /** `what` it must be, where a function of any kind would say too little. */
 export function callable<T>(option: string, value: T, what = 'a function'): T {
@@ -258,3 +262,6 @@ export function checkArity(options: object, count = 1): void {
     if (['key', 'keys', 'scope', 'fingerprint'].includes(name) && typeof given === 'function' && arityOf(given) > count)
       throw configInvalid(name, `has a parameter that gets no value here: give it at most ${count}.`)
 }
+
+/** For what a store may remember: in V8, a piece of a text keeps the whole text alive. */
+export const detached = <T extends string>(text: T): T => JSON.parse(JSON.stringify(text))

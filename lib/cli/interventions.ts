@@ -64,9 +64,9 @@ const forgetting = ({ running, completed, yes }: ForgetOptions): Intervention =>
   question: `Forget this operation? ${NEW_KEYS}`,
   done: 'forgotten',
   consequence: () => NEW_KEYS,
-  obstacle: (view) => {
+  obstacle: (view, record) => {
     if (view.kind !== 'once' || view.owner === undefined)
-      return 'There is nothing to forget: the operation is not running and has no result. Checkpoints that it has left stay. To end one that has failed, use: alonce settle'
+      return `There is nothing to forget: the operation is not running and has no result. Checkpoints that it has left stay.${isFailed(record) ? ' To end it, use: alonce settle' : ''}`
     if (view.state === 'completed' && yes && !completed)
       return 'The operation is completed, perhaps since you looked. If it may run once more, add --completed.'
     if (completed && (view.state === 'stuck' || view.state === 'expired'))
@@ -106,7 +106,7 @@ const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleO
     if (state === 'running') return STILL_RUNNING
     if (isFailed(record)) return undefined
     if (state !== 'completed')
-      return 'There is nothing to settle: the record is free, and the next call runs. An "alonce retry" or "forget" can’t be taken back.'
+      return 'There is nothing to settle: the record is free, and the next call runs. If "alonce retry" or "forget" has freed it, that can’t be taken back.'
     if (view.kind === 'once' && view.result?.form !== 'value')
       return again
         ? undefined

@@ -1,5 +1,5 @@
 import { isMap, isNativeError, isSet, isTypedArray, isUint8Array } from 'node:util/types'
-import { isPlain, readable } from '../check.ts'
+import { detached, isPlain, readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { isPromise } from '../events.ts'
 import type { StoredResult } from '../records/record.ts'
@@ -74,7 +74,10 @@ export function storedError(error: unknown, maxBytes: number): StoredResult {
 }
 
 /** Short, because it stays in the record of an operation that was given back. */
-export const errorName = (error: unknown): string | undefined => fieldsOf(error)['name']?.toString().slice(0, 48)
+export function errorName(error: unknown): string | undefined {
+  const name = fieldsOf(error)['name']?.toString()
+  return name && detached(name.slice(0, 48))
+}
 
 /** Of whatever was thrown: frameworks answer by the fields of an object that is no `Error` too. */
 function fieldsOf(error: unknown): { readonly [field: string]: unknown } {

@@ -1,3 +1,4 @@
+import { detached } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { type AlonceEvent, emit, type LockEventName, unrejected } from '../events.ts'
 import { isInOperation, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
@@ -33,7 +34,7 @@ export function lockRequests<A extends readonly unknown[]>(
   const { several, label = requestId, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent } = settings
   // Field by field: V8 is slow to leave fields out of a copy, and to add some.
   const requestFor = (part: KeyPart): LockRequest => {
-    const [name, key] = [lockName(part), lockKey(part)]
+    const [name, key] = [lockName(part), detached(lockKey(part))]
     return { name, key, limit, sharesLimit, label, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent }
   }
   if (!several) return [requestFor(key)]

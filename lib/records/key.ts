@@ -90,7 +90,8 @@ function encode(part: KeyPart, depth: number): string {
 }
 
 /** Of whichever realm: Jest runs tests in one of its own. */
-const isObjectPrototype = (prototype: unknown): boolean => Object.hasOwn(prototype as object, 'isPrototypeOf')
+const isObjectPrototype = (prototype: unknown): boolean =>
+  Object.hasOwn(prototype as object, 'isPrototypeOf') && typeof (prototype as object).isPrototypeOf === 'function'
 
 function encodeObject(part: { readonly [name: string]: KeyPart }, depth: number): string {
   const prototype: unknown = Object.getPrototypeOf(part)

@@ -328,7 +328,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
     const key = onceKey('charge', { key: 7 })
     await cli.write(key, completedFor(HOUR))
     expect((await cli.run('forget', key, '--reason', 'x', '--completed', '--yes')).status).toBe(0)
-    expect((await cli.run('forget', key, '--reason', 'x', '--yes')).err).toContain('nothing to forget')
+    expect((await cli.run('forget', key, '--reason', 'x', '--yes')).err).toMatch(/nothing to forget(?!.*alonce settle)/)
     expect(await cli.run('forget', 'lock/job', '--reason', 'x', '--yes')).toMatchObject({
       status: 2,
       err: expect.stringContaining('alonce break'),

@@ -142,3 +142,12 @@ test('JSON and an empty body keep the fingerprints that stored records have: ano
     ]
   `)
 })
+
+test.each([
+  ['shop/pay/100?x=', 400],
+  ['shop#', 400],
+  ['[::1]:8080', 200],
+])('I43 the Host %s gets %i: adapters put it before the path', async (host, status) => {
+  const request = new Request(`https://${host}/pay/100000`, { method: 'POST', headers: { 'idempotency-key': 'k1', host } })
+  expect((await fetchIdempotency(() => new Response(), options())(request)).status).toBe(status)
+})

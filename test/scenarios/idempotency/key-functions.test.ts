@@ -103,3 +103,8 @@ test.each([
   const paid = withIdempotency({ ...once(), key: 1, fingerprint: () => payload }, () => 'paid')
   await expect(paid).rejects.toMatchObject({ code: 'KEY_INVALID' })
 })
+
+test('I21 a client’s __proto__ can’t pose as that of plain objects: all ids would be one key', async () => {
+  const key = Object.assign({ shop: 1 }, JSON.parse('{"__proto__":{"isPrototypeOf":1,"id":7}}'))
+  await expect(withIdempotency({ ...once(), key }, () => 'paid')).rejects.toMatchObject({ code: 'KEY_INVALID' })
+})
