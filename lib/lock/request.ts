@@ -20,6 +20,8 @@ export interface LockRequest
 const MAX_REQUEST_ID = 64
 
 export const MAX_KEYS = 25
+/** With repetitions. The list may be a client's, and each entry takes time. */
+const MAX_ENTRIES = 1000
 
 /** The locks that `key` names, each once. @throws AlonceError `KEY_MISSING`, `KEY_INVALID` */
 export function lockRequests<A extends readonly unknown[]>(
@@ -39,13 +41,16 @@ export function lockRequests<A extends readonly unknown[]>(
   }
   if (!several) return [requestFor(key)]
   if (!Array.isArray(key)) throw new AlonceError('KEY_INVALID', 'What "keys" returns must be an array of keys.')
+  if (key.length > MAX_ENTRIES) throw tooMany(key.length)
   const byName = new Map(Array.from(key, requestFor).map((request) => [request.name, request]))
   const [first, ...others] = byName.values()
   if (!first) throw new AlonceError('KEY_MISSING', '"keys" names no lock. Give it at least one key.')
-  if (others.length >= MAX_KEYS)
-    throw new AlonceError('KEY_INVALID', `"keys" names ${byName.size} locks; at most ${MAX_KEYS} can be taken together.`)
+  if (others.length >= MAX_KEYS) throw tooMany(byName.size)
   return [first, ...others]
 }
+
+const tooMany = (count: number): AlonceError =>
+  new AlonceError('KEY_INVALID', `"keys" has ${count} entries; at most ${MAX_KEYS} locks can be taken together.`)
 
 /** Time since `since`, by the clock that never jumps. */
 export const elapsedMs = (request: LockRequest, since: number): number => monotonic(request) - since

@@ -26,12 +26,6 @@ export const PROMISE = '[object Promise]'
  */
 export function canonicalKey(key: KeyPart): string {
   const text = encode(isList(key) ? key : [key], 0)
-  if (text.length > MAX_CANONICAL_CHARS) {
-    throw new AlonceError(
-      'KEY_INVALID',
-      `A key may have at most ${MAX_CANONICAL_CHARS} characters, this one has ${text.length}. Use an id, not the payload.`,
-    )
-  }
   if (text.includes(PROMISE) || hasLostObject(key))
     throw new AlonceError('KEY_INVALID', 'A key or scope has [object …] in its text: await it, or take its id.')
   return text
@@ -81,7 +75,7 @@ function encode(part: KeyPart, depth: number): string {
     if (part.length === 0) throw missing('an empty array')
     // By index: a hole of a sparse array is a missing part too.
     let items = `a${part.length}:`
-    for (let at = 0; at < part.length; at++) items += encode(part[at], depth + 1)
+    for (let at = 0; at < part.length; at++) items = bounded(items + encode(part[at], depth + 1))
     return items
   }
   if (typeof part === 'object' && part !== null) return encodeObject(part, depth)
@@ -106,8 +100,15 @@ function encodeObject(part: { readonly [name: string]: KeyPart }, depth: number)
   }
   const names = Object.keys(part).sort()
   if (names.length === 0) throw missing('an empty object')
-  const members = names.map((name) => `${name.length}:${scalar(name)}${encode(part[name], depth + 1)}`)
-  return `o${names.length}:${members.join('')}`
+  const add = (members: string, name: string) =>
+    bounded(`${members}${name.length}:${scalar(name)}${encode(part[name], depth + 1)}`)
+  return names.reduce(add, `o${names.length}:`)
+}
+
+/** Checked after each part: a client's list may be long enough to block the process. */
+function bounded(text: string): string {
+  if (text.length <= MAX_CANONICAL_CHARS) return text
+  throw new AlonceError('KEY_INVALID', `A key may have at most ${MAX_CANONICAL_CHARS} characters. Use an id, not the payload.`)
 }
 
 function scalar(part: KeyPart): string {

@@ -135,6 +135,13 @@ const limits: readonly Limit[] = [
     refused: 26,
     attempt: (count) => tryAcquireLock({ store, keys: Array.from({ length: count }, (_, n) => ['several', count, n]) }),
   },
+  {
+    row: 'locks taken together (`keys`)',
+    says: '1000 entries',
+    allowed: 1000,
+    refused: 1001,
+    attempt: (count) => tryAcquireLock({ store, keys: Array(count).fill('repeated') }),
+  },
 ]
 
 const outcomeOf = (attempt: () => unknown): Promise<unknown> =>

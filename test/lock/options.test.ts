@@ -139,6 +139,17 @@ test('keys name at least one lock, and at most 25', async () => {
   expect(await run({ store, keys: [...many.slice(1), ...many.slice(1)] })).toBe('ran')
 })
 
+test.each([
+  ['keys', (list: readonly unknown[]) => ({ keys: list })],
+  ['key', (list: readonly unknown[]) => ({ key: list })],
+  ['one of keys', (list: readonly unknown[]) => ({ keys: [list] })],
+])('a client’s long list as %s is refused before it is walked: that would block the renewals of others', async (_, given) => {
+  let reads = 0
+  const counted = new Proxy(Array(500_000).fill('sku'), { get: (list, name) => ++reads && Reflect.get(list, name) })
+  await expect(run({ store, ...given(counted) })).rejects.toMatchObject({ code: 'KEY_INVALID' })
+  expect(reads).toBeLessThan(50_000)
+})
+
 test('changing the options afterwards changes nothing', async () => {
   const options = { store, key: (id: string) => ['a', id], label: 'one' }
   const locked = makeLocked(async (_id: string) => (await store.read('lock/a/x' as never)) ?? {}, options)

@@ -63,7 +63,7 @@ test('a form’s field `x[1000000]` is refused before its holes are walked; `x[1
   const pay = (x: string[]) => withIdempotency({ ...once(), key: 1, fingerprint: () => ({ x }) }, () => 'paid')
   await expect.soft(pay(sparse)).rejects.toMatchObject({ code: 'KEY_INVALID' })
   await expect.soft(withIdempotency({ ...once(), key: sparse }, () => 1)).rejects.toMatchObject({ code: 'KEY_MISSING' })
-  await expect.soft(acquireLock({ ...common(), keys: sparse })).rejects.toMatchObject({ code: 'KEY_MISSING' })
+  await expect.soft(acquireLock({ ...common(), keys: sparse })).rejects.toMatchObject({ code: 'KEY_INVALID' })
   expect(looks).toBeLessThan(100_000)
   expect(await pay(Object.assign([], { 1: 'a' }))).toBe('paid')
 })
