@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto'
 import { GetItemCommand } from '@aws-sdk/client-dynamodb'
 import { unmarshall } from '@aws-sdk/util-dynamodb'
-import { computed, refuseUnknown, synchronous } from '../check.ts'
+import { computed, objectOf, refuseUnknown, synchronous } from '../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise, unrejected } from '../events.ts'
 import type { LegacyOutcome, LegacyRecords } from '../idempotency/legacy-records.ts'
@@ -354,15 +354,14 @@ function isMissing(payload: unknown): boolean {
 
 /**
  * Members in their order, at every depth: by lower case, so that what differs in case alone stays as the engine's sort leaves it.
- * Assigned one by one: a member named `__proto__` is lost there as well.
+ * A member named `__proto__` is lost there.
  */
 function inTheirOrder(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(inTheirOrder)
   // Their test of what an object is: class instances are, dates and maps are not.
   if (Object.prototype.toString.call(value) !== '[object Object]') return value
   const members = value as { readonly [name: string]: unknown }
-  const ordered: { [name: string]: unknown } = {}
   const byLowerCase = (a: string, b: string): number => (a.toLowerCase() < b.toLowerCase() ? -1 : 1)
-  for (const name of Object.keys(members).sort(byLowerCase)) ordered[name] = inTheirOrder(members[name])
-  return ordered
+  const names = Object.keys(members).sort(byLowerCase)
+  return objectOf(names.filter((name) => name !== '__proto__').map((name) => [name, inTheirOrder(members[name])]))
 }

@@ -15,8 +15,11 @@ async function onSmallHeap(file: string, code: string): Promise<string> {
 test.each([
   ['canonicalJson', 'idempotency/key'],
   ['snapshotOf', 'idempotency/transact'],
+  ['powertoolsKey', 'integrations/powertools-reader'],
 ])('500 KB of a client’s numbered members do not fill the heap: %s', async (name, file) => {
-  expect(await onSmallHeap(file, `lib.${name}(JSON.parse('[' + Array(50_000).fill('{"999":0}') + ']'))`)).toBe('alive\n')
+  const payload = `JSON.parse('[' + Array(50_000).fill('{"999":0}') + ']')`
+  const hashing = name === 'powertoolsKey' ? `{ keyPrefix: 'pay', hashFunction: 'md5' }` : ''
+  expect(await onSmallHeap(file, `lib.${name}(${payload}, ${hashing})`)).toBe('alive\n')
 })
 
 test.each([
