@@ -141,7 +141,8 @@ export async function settleOperation(session: Session, key: RecordKey, options:
   // As it was typed: JavaScript would round a long number, which clients in other languages keep.
   const asTyped = { ...jsonCodec, encode: () => Buffer.from(options.result) }
   const result = await storedValue(parseResult(options.result), asTyped, store.capabilities.maxResultBytes)
-  const retainMs = options.retain ?? longestRetention(store)
+  const { retain = Infinity } = options
+  const retainMs = retain === Infinity ? longestRetention(store) : retain
   return intervene(session, settlingWith(result, retainMs, options), { key: operationOnly(key), options })
 }
 
@@ -198,8 +199,9 @@ async function intervene(session: Session, intervention: Intervention, { key, op
       `The record has changed since then, or does not have the fence ${fence}. Nothing was done. Check it with: alonce get ${key}`,
     )
   }
+  const checkpoints = view.kind === 'once' ? view.checkpoints : undefined
   session.print(
-    { outcome, key, fence, reason, by },
+    { outcome, key, fence, reason, by, checkpoints },
     `${key} is ${done} (fence ${fence}, by ${printable(by)}: ${printable(reason)})\n`,
   )
   const consequence = intervention.consequence?.(view)

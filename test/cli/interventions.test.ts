@@ -145,7 +145,7 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect(anew.seen).not.toEqual(seen)
   })
 
-  test('docs/reference/errors.md: an operation that has failed with an unreadable checkpoint is ended by a call', async () => {
+  test('docs/reference/errors.md: an operation that has failed with an unreadable checkpoint is settled', async () => {
     const { cli } = await stuck()
     const options = { store: cli.store, operation: 'refund', key: 'r-2', onEvent: () => undefined }
     const refund = () =>
@@ -153,7 +153,7 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     await expect(refund()).rejects.toThrow('down')
     await expect(refund()).rejects.toMatchObject({ code: 'RECORD_UNREADABLE' })
     expect((await cli.run('forget', 'refund', 'r-2', ...WHY)).status).toBe(4)
-    await withIdempotency(options, () => 'done by hand')
+    expect((await cli.run('settle', 'refund', 'r-2', '--result', '"done by hand"', ...WHY)).status).toBe(0)
     expect(await refund()).toBe('done by hand')
   })
 
@@ -162,6 +162,14 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect((await cli.run('settle', 'refund', 'r-1', '--result', '{oops', ...WHY)).err).toContain('--result must be JSON')
     expect((await cli.run('settle', 'refund', 'r-1', '--result', '{"id":"re_1"}', ...WHY)).status).toBe(0)
     expect([await refund(), seen]).toEqual([{ id: 're_1' }, []])
+  })
+
+  test('settle --json names the checkpoints that the record loses, and takes the retainMs Infinity', async () => {
+    const { cli } = await stuck()
+    const { out } = await cli.run('settle', 'refund', 'r-1', '--result', '1', '--retain', 'Infinity', '--json', ...WHY)
+    expect(JSON.parse(out)).toMatchObject({ outcome: 'settled', checkpoints: ['looked'] })
+    const { replayedUntilMs } = JSON.parse((await cli.run('get', 'refund', 'r-1', '--json')).out)
+    expect(new Date(replayedUntilMs).getFullYear() - new Date().getFullYear()).toBeGreaterThanOrEqual(99)
   })
 
   test('settle: a wrong result can be corrected, an attempt’s own can not', async () => {
