@@ -57,9 +57,12 @@ ${table(head, rows)}`
 }
 
 function storageSection({ prices, storage }: Scale): string {
-  const each = Object.entries(storage.perMillion).map(([region, cost]) => `${money(cost)} in ${region}`)
+  const each = (costs: Storage['perMillion']) =>
+    Object.entries(costs)
+      .map(([region, cost]) => `${money(cost)} in ${region}`)
+      .join(', ')
   const days = storage.retainDays === 1 ? 'a day' : `${figure(storage.retainDays)} days`
-  return `A million first calls whose results count for ${days} take ${figure(storage.mostGib)} GiB of storage at most, until DynamoDB has deleted them after ${figure(storage.storedDays)} days: ${each.join(', ')} (${prices.currency}). Deleting by TTL costs nothing.`
+  return `A million first calls whose results count for ${days} take ${figure(storage.mostGib)} GiB of storage at most, until DynamoDB has deleted them after ${figure(storage.storedDays)} days: ${each(storage.perMillion)} (${prices.currency}). Deleting by TTL costs nothing. With \`retainMs: Infinity\`, as in \`functions/payments\`, each million costs every month at most ${each(storage.keptAMonth)}.`
 }
 
 function rateSection({ prices, rates }: Scale): string {

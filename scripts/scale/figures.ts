@@ -29,6 +29,8 @@ export interface Storage {
   /** For a million first calls. An upper limit, because the record's first item is written twice. */
   readonly mostGib: number
   readonly perMillion: { readonly [region: string]: number }
+  /** For a million that are never deleted. */
+  readonly keptAMonth: { readonly [region: string]: number }
 }
 
 type Unpriced = Omit<CaseCost, 'perMillion'>
@@ -126,6 +128,6 @@ export function storageOf(costs: readonly CaseCost[], { regions, retainDays }: P
   const { writeUnits } = costs.find((cost) => cost.case === 'first call') ?? { writeUnits: 0 }
   const mostGib = (MILLION * writeUnits) / KIB_A_GIB
   const storedDays = retainDays + DAYS_UNTIL_DELETED
-  const months = storedDays / DAYS_A_MONTH
-  return { retainDays, storedDays, mostGib, perMillion: byRegion(regions, ({ perGibMonth }) => mostGib * months * perGibMonth) }
+  const costOf = (months: number) => byRegion(regions, ({ perGibMonth }) => mostGib * months * perGibMonth)
+  return { retainDays, storedDays, mostGib, perMillion: costOf(storedDays / DAYS_A_MONTH), keptAMonth: costOf(1) }
 }

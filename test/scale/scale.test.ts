@@ -89,6 +89,11 @@ describe('costs', () => {
     expect(perMillion[EAST]).toBeCloseTo((mostGib * 0.25 * 4) / 30)
   })
 
+  test('records that are kept for good cost their storage every month', () => {
+    const { mostGib, keptAMonth } = storageOf(costsOf(measured, prices), prices)
+    expect(keptAMonth[EAST]).toBeCloseTo(mostGib * 0.25)
+  })
+
   test('other results make other costs: nothing is known beforehand', () => {
     const dearer = { ...measured, costs: measured.costs.map((cost) => ({ ...cost, writeUnits: cost.writeUnits + 1 })) }
     expect(costsOf(dearer, prices)[0]?.perMillion[EAST]).toBeCloseTo(1.875)
