@@ -29,13 +29,12 @@ export function shortText<T extends string | undefined>(option: string, value: T
 
 export const MAX_LABEL_CHARS = 256
 
-/** Cut, not refused: it may be a customer's text, in a call that follows an effect. */
-export const labelText = (label: string | undefined): string | undefined =>
-  shortText(
-    'label',
-    typeof label === 'string' ? detached(label.slice(0, MAX_LABEL_CHARS).toWellFormed()) : label,
-    MAX_LABEL_CHARS,
-  )
+/** Cut or left out, not refused: it may be a customer's value, in a call that follows an effect. Only a function can't be that. */
+export function labelText(label: unknown): string | undefined {
+  if (typeof label === 'function') throw configInvalid('label', 'must be a string.')
+  if (typeof label === 'string' || typeof label === 'number') return detached(`${label}`.slice(0, MAX_LABEL_CHARS).toWellFormed())
+  return undefined
+}
 
 /** `what` it must be, where a function of any kind would say too little. */
 export function callable<T>(option: string, value: T, what = 'a function'): T {
@@ -130,11 +129,20 @@ export function refuseGenerator(value: unknown): void {
 }
 
 const hasLazy = (value: unknown): boolean =>
-  hasItem(value, (one) => Object(one) === one && (isGeneratorObject(one) || isLazy(one as object) || hasLazy(one)))
+  hasItem(value, (one) => Object(one) === one && (isGeneratorObject(one) || isLazy(one as object)))
 
-/** `some` looks at each hole, and one field of a form, `x[4000000000]`, makes an array with enough of them for minutes. */
-export const hasItem = (value: unknown, test: (item: unknown) => boolean): boolean =>
-  Array.isArray(value) && (value.length > 1e3 ? Object.values(value) : value).some(test)
+/** At any depth of an array, which may be a client's: deeper than the stack, or with holes for minutes, as `x[4000000000]` of a form. */
+export function hasItem(value: unknown, test: (item: unknown) => boolean): boolean {
+  if (!Array.isArray(value)) return false
+  const lists = new Set<readonly unknown[]>([value])
+  const look = (item: unknown): boolean => {
+    if (Array.isArray(item)) lists.add(item)
+    return test(item)
+  }
+  for (const list of lists)
+    if ((list.length > 1e3 ? Object.values(list) : list).some((item) => readable(() => look(item)))) return true
+  return false
+}
 
 /**
  * Compilers make a plain object of an async generator. An `Observable` that is under way counts too: it tells only a subscriber of its
@@ -150,12 +158,13 @@ export function refuseStream(value: unknown): void {
   if (typeof value === 'function') throw hasRunBut('gives a function, which nobody calls. Call it, and wait for it.')
   const stream = Object(value)
   const isOpen = () => !stream.statusCode && (stream.readableEnded === false || stream.writableFinished === false)
-  if (readable(isOpen)) throw hasRunBut(RUNS_LATE)
+  if (hasMethod(stream, 'on') && readable(isOpen)) throw hasRunBut(RUNS_LATE)
 }
 
 export const hasRun = (error: unknown): boolean => !!readable(() => isAlonceError(error, 'CONFIG_INVALID') && error.maybeApplied)
 
-const isObject = (value: unknown): value is { readonly [name: string]: unknown } => typeof value === 'object' && value !== null
+export const isObject = (value: unknown): value is { readonly [name: string]: unknown } =>
+  typeof value === 'object' && value !== null
 
 export const hasMethod = (value: unknown, name: string): boolean =>
   isObject(value) && typeof readable(() => value[name]) === 'function'
@@ -163,33 +172,13 @@ export const hasMethod = (value: unknown, name: string): boolean =>
 /** A mock, or the stub of a remote service, has every method. */
 export const isKnownBy = (arg: unknown, method: string): boolean => hasMethod(arg, method) && !hasMethod(arg, 'noSuchMethod')
 
-/** What no entrance can protect, told by the arguments of a call: before anything runs. */
-export function checkCall(...args: readonly unknown[]): void {
-  refuseDurable(args)
-  refuseServerResponse(args)
-}
-
-/**
- * A durable function of Lambda runs again from its beginning after each wait, and would be taken for a duplicate of itself. Told by
- * its context, and outside of `withDurableExecution` by its event.
- */
-function refuseDurable(args: readonly unknown[]): void {
-  const [event] = args
-  const isInside = args.some((arg) => hasMethod(arg, 'step') && isKnownBy(arg, 'runInChildContext'))
-  if (!isInside && !(isObject(event) && 'DurableExecutionArn' in event && 'CheckpointToken' in event)) return
-  throw configInvalid(
-    'fn',
-    'is a durable function, which runs again from its beginning after each wait. Wrap what context.step() calls.',
-  )
-}
-
 /**
  * What calls back is at work after it has returned, and a duplicate's callback would never be called. Found at the first call, before
  * anything runs: by a function as the last argument, or by its absence, because Lambda on Node 24 calls a handler with two. An async function
  * may take a function, but not Lambda's callback: a failure that it reports there would count as done.
  */
 export function refuseCallback(fn: { readonly length: number }, args: readonly unknown[]): void {
-  const isHandler = arityOf(fn) > 2 && isObject(args[1]) && 'getRemainingTimeInMillis' in args[1]
+  const isHandler = arityOf(fn) > 2 && hasMethod(args[1], 'getRemainingTimeInMillis')
   const callsBack = looksAsync(fn)
     ? isHandler && typeof args[2] === 'function'
     : (isHandler && args.length === 2) || typeof args[arityOf(fn) - 1] === 'function'
@@ -216,7 +205,7 @@ const heldBy = (arg: unknown, name: 'res' | 'raw'): unknown => isObject(arg) && 
 
 /** Fastify waits for the reply of a handler that returns nothing, but answers 200 when a wrapper's promise resolves without one. */
 export function refuseLateReply(fn: { readonly length: number }, [, reply]: readonly unknown[]): void {
-  if (arityOf(fn) > 1 && !looksAsync(fn) && heldBy(reply, 'raw'))
+  if (arityOf(fn) > 1 && !looksAsync(fn) && hasMethod(heldBy(reply, 'raw'), 'writeHead'))
     throw configInvalid('fn', 'may answer through Fastify’s reply after it has returned. Make it async, and await its work.')
 }
 

@@ -132,7 +132,7 @@ export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
  */
 export async function resultOf<R>(fn: () => R, around: readonly unknown[] = []): Promise<Awaited<R>> {
   const value = await fn()
-  if (around.includes(value) || !readable(() => isPending(value))) {
+  if (around.includes(value) || !readable(() => hasItem(value, isPromise))) {
     refuseGenerator(value)
     return value
   }
@@ -141,8 +141,6 @@ export async function resultOf<R>(fn: () => R, around: readonly unknown[] = []):
     if ('reason' in one && readable(() => comesOfAbort(one.reason))) throw one.reason
   return Promise.all(all) as Promise<Awaited<R>>
 }
-
-const isPending = (value: unknown): boolean => hasItem(value, (one) => isPromise(one) || isPending(one))
 
 /** Each value of Effect has a `pipe` too. `bodyUsed` is not read: the lazy response of Hono’s adapter would rebuild itself. */
 const isBody = (value: object): boolean =>

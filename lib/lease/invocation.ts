@@ -1,5 +1,5 @@
-import { isKnownBy } from '../check.ts'
-import { AlonceError, isAlonceError } from '../errors.ts'
+import { hasMethod, isKnownBy, isObject, refuseServerResponse } from '../check.ts'
+import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import type { ClockReading } from '../records/time.ts'
 import type { Clock } from '../runtime.ts'
 import { longest, readClock } from '../stores/server-clock.ts'
@@ -33,6 +33,31 @@ export function isInOperation(context: LambdaContext | undefined): boolean {
   // A middleware puts its handle into the context, from which that of a middy within it inherits.
   for (let at = Object(context); at; at = Object.getPrototypeOf(at)) handles.push(at.alonce?.operation)
   return handles.some((handle) => handle?.isAtWork)
+}
+
+/** What no entrance can protect, told by the arguments of a call: before anything runs. */
+export function checkCall(...args: readonly unknown[]): void {
+  refuseDurable(args)
+  refuseServerResponse(args)
+}
+
+/**
+ * A durable function of Lambda runs again from its beginning after each wait, and would be taken for a duplicate of itself. Told by
+ * its context, and outside of `withDurableExecution` by its event.
+ */
+function refuseDurable(args: readonly unknown[]): void {
+  const isInside = args.some((arg) => hasMethod(arg, 'step') && isKnownBy(arg, 'runInChildContext'))
+  if (!isInside && !isDurableInvocation(args)) return
+  throw configInvalid(
+    'fn',
+    'is a durable function, which runs again from its beginning after each wait. Wrap what context.step() calls.',
+  )
+}
+
+/** Only where Lambda itself can be the caller: elsewhere the event's two members are a client's, and may follow an effect. */
+function isDurableInvocation([event, context]: readonly unknown[]): boolean {
+  const isItsEvent = isObject(event) && 'DurableExecutionArn' in event && 'CheckpointToken' in event
+  return isItsEvent && isContext(context) && !isInOperation(context)
 }
 
 /** Lambda kills up to 0.7 s after the deadline: until then the code may still be at work. */

@@ -1,6 +1,5 @@
 import {
   arityOf,
-  checkCall,
   checkOnce,
   checkWrappable,
   computed,
@@ -14,7 +13,7 @@ import {
 import type { ToFind } from '../idempotency/crashed-attempt.ts'
 import { runOnce } from '../idempotency/once.ts'
 import { type IdempotencyOptions, type Plan, planOf } from '../idempotency/options.ts'
-import { findContext } from '../lease/invocation.ts'
+import { checkCall, findContext } from '../lease/invocation.ts'
 import { type LockOptions, type LockSettings, lockSettings } from '../lock/options.ts'
 import { enter, type Rejecting, runUnder, settingsFor } from '../lock/with-lock.ts'
 import type { KeyPart } from '../records/key.ts'

@@ -40,7 +40,6 @@ test.each<[string, object]>([
   ['codec', { codec: { ...codec, id: 'json' } }],
   ['codec', { codec: { ...codec, id: 2 } }],
   ['codec', { codec: { ...codec, id: 'a+b' } }],
-  ['label', { label: 257 as never }],
   ['onEvent', { onEvent: 'log' }],
   ['fingerprnt', { fingerprnt: () => 1 }],
 ])('a wrong %s is CONFIG_INVALID at construction: %o', (option, wrong) => {
