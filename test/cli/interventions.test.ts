@@ -155,6 +155,8 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect((await cli.run('forget', 'refund', 'r-2', ...WHY)).status).toBe(4)
     expect((await cli.run('settle', 'refund', 'r-2', '--result', '"done by hand"', ...WHY)).status).toBe(0)
     expect(await refund()).toBe('done by hand')
+    // docs/operate/erase.md
+    expect(JSON.parse((await cli.run('get', 'refund', 'r-2', '--json')).out).checkpoints).toEqual([])
   })
 
   test('settle: it does not run again, and every call gets the result', async () => {

@@ -265,7 +265,7 @@ function sendOf(client: PostgresClient, option: string): (...statement: Paramete
 
 function rowsIn(reply: Reply): readonly Answer[] {
   const rows = 'rows' in reply ? reply.rows : reply
-  if (!Array.isArray(rows[0])) return rows as readonly Answer[]
+  if (Symbol.iterator in rows && !Array.isArray(rows[0])) return rows as readonly Answer[]
   throw noRows()
 }
 

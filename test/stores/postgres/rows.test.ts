@@ -335,6 +335,12 @@ else
       await expect(rows.load('k')).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
     })
 
+    test('I33 nor is a query that resolves to its first row', async () => {
+      const query = (text: string, values: unknown[]) => pool.query(text, values).then((result) => result.rows[0])
+      const rows = postgresRows({ client: { query }, table: (await open()).name })
+      await expect(rows.load('k')).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+    })
+
     test('a table may be partitioned', async () => {
       const [plain, name] = [(await open()).name, table()]
       await pool.query(`CREATE TABLE ${name} (LIKE ${plain}, PRIMARY KEY (key)) PARTITION BY HASH (key);
