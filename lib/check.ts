@@ -169,6 +169,10 @@ export const isObject = (value: unknown): value is { readonly [name: string]: un
 export const hasMethod = (value: unknown, name: string): boolean =>
   isObject(value) && typeof readable(() => value[name]) === 'function'
 
+/** A `Request` or a `Response`, and no JSON. `bodyUsed` is not read: the lazy response of Hono’s adapter would rebuild itself. */
+export const isFetchMessage = (value: unknown): boolean =>
+  isObject(value) && 'bodyUsed' in value && hasMethod(value, 'arrayBuffer')
+
 /** A mock, or the stub of a remote service, has every method. */
 export const isKnownBy = (arg: unknown, method: string): boolean => hasMethod(arg, method) && !hasMethod(arg, 'noSuchMethod')
 
@@ -178,7 +182,7 @@ export const isKnownBy = (arg: unknown, method: string): boolean => hasMethod(ar
  * may take a function, but not Lambda's callback: a failure that it reports there would count as done.
  */
 export function refuseCallback(fn: { readonly length: number }, args: readonly unknown[]): void {
-  const isHandler = arityOf(fn) > 2 && hasMethod(args[1], 'getRemainingTimeInMillis')
+  const isHandler = arityOf(fn) > 2 && isKnownBy(args[1], 'getRemainingTimeInMillis')
   const callsBack = looksAsync(fn)
     ? isHandler && typeof args[2] === 'function'
     : (isHandler && args.length === 2) || typeof args[arityOf(fn) - 1] === 'function'

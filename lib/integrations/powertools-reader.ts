@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto'
 import { GetItemCommand } from '@aws-sdk/client-dynamodb'
 import { unmarshall } from '@aws-sdk/util-dynamodb'
-import { computed, objectOf, refuseUnknown, synchronous } from '../check.ts'
+import { computed, isFetchMessage, objectOf, refuseUnknown, synchronous } from '../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise, unrejected } from '../events.ts'
 import type { LegacyOutcome, LegacyRecords } from '../idempotency/legacy-records.ts'
@@ -257,7 +257,7 @@ const NAMES: { readonly [name in keyof Required<PowertoolsReaderOptions>]: true 
 
 /** `withIdempotency` has no arguments, and a `Request` shows nothing: no record would be found, and everything would run again. */
 function wholeEvent(args: readonly unknown[]): unknown {
-  if (args.length > 0 && !('bodyUsed' in Object(args[0]))) return args[0]
+  if (args.length > 0 && !isFetchMessage(args[0])) return args[0]
   throw configInvalid('payload', 'is required where the first argument is not the event that Powertools was given.')
 }
 

@@ -1,5 +1,5 @@
 import type { AsyncLocalStorage } from 'node:async_hooks'
-import { hasItem, hasMethod, hasRun, readable, refuseGenerator } from '../check.ts'
+import { hasItem, hasMethod, hasRun, isFetchMessage, readable, refuseGenerator } from '../check.ts'
 import { AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
 import { keepingAlive } from '../runtime.ts'
@@ -142,9 +142,9 @@ export async function resultOf<R>(fn: () => R, around: readonly unknown[] = []):
   return Promise.all(all) as Promise<Awaited<R>>
 }
 
-/** Each value of Effect has a `pipe` too. `bodyUsed` is not read: the lazy response of Hono’s adapter would rebuild itself. */
+/** Each value of Effect has a `pipe` too. */
 const isBody = (value: object): boolean =>
-  'bodyUsed' in value || hasMethod(value, 'getReader') || (hasMethod(value, 'pipe') && hasMethod(value, 'on'))
+  isFetchMessage(value) || hasMethod(value, 'getReader') || (hasMethod(value, 'pipe') && hasMethod(value, 'on'))
 
 /**
  * A body that comes from elsewhere may be fetched with the lease's signal, and is read after the function has returned it. The function

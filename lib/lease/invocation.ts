@@ -55,9 +55,10 @@ function refuseDurable(args: readonly unknown[]): void {
 }
 
 /** Only where Lambda itself can be the caller: elsewhere the event's two members are a client's, and may follow an effect. */
-function isDurableInvocation([event, context]: readonly unknown[]): boolean {
-  const isItsEvent = isObject(event) && 'DurableExecutionArn' in event && 'CheckpointToken' in event
-  return isItsEvent && isContext(context) && !isInOperation(context)
+function isDurableInvocation([event, ...others]: readonly unknown[]): boolean {
+  if (!(isObject(event) && 'DurableExecutionArn' in event && 'CheckpointToken' in event)) return false
+  const context = findContext(others)
+  return context !== undefined && !isInOperation(context)
 }
 
 /** Lambda kills up to 0.7 s after the deadline: until then the code may still be at work. */

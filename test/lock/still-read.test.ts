@@ -8,6 +8,7 @@ import { memoryStore } from '../../lib/stores/memory.ts'
 test.each([
   ['an Either of Effect', () => ({ right: 1, pipe: () => undefined }), true],
   ['data', () => ({ pipe: 'sales', getReader: 'ann' }), true],
+  ['a client’s JSON that poses as a Response', () => ({ bodyUsed: 0, arrayBuffer: 0 }), true],
   ['a stream of Node', () => Readable.from(['a']), false],
   ['a stream of the web', () => new ReadableStream(), false],
   ['a Response', () => new Response('a'), false],

@@ -53,6 +53,10 @@ test('the members of a durable event fail no call without Lambda’s context', a
   expect(await makeLocked(book, common())(JSON.parse(DURABLE))).toBe('booked')
 })
 
+test('I53 a durable event is refused wherever Lambda’s context stands', async () => {
+  await expect(makeLocked(book, common())(JSON.parse(DURABLE), {}, context)).rejects.toThrow('is a durable function')
+})
+
 test('a label that is a number is shown', async () => {
   const options = common()
   const record = withLock({ ...options, label: JSON.parse('17') }, () => options.store.read('lock/k' as never))

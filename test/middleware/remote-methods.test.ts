@@ -39,3 +39,9 @@ test.each<[string, (method: Remote) => Promise<unknown>]>([
   await call(remote(calls, 'pay'))
   expect(calls).toEqual(['pay'])
 })
+
+test('a stub as the second argument is not Lambda’s context, so a function after it is no callback', async () => {
+  const stub = new Proxy({}, { get: () => async () => 'remote' })
+  const pay = makeLocked(async (_id: string, _api: object, _onProgress: () => void) => 'paid', { store, key: 'stub' })
+  expect(await pay('p1', stub, () => undefined)).toBe('paid')
+})
