@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { after, isConfChange } from '../raft/core/entry.ts'
 import { type Seat, writeIdentity } from '../raft/group/identity-file.ts'
-import { type GroupRecord, randomId } from '../raft/group/record.ts'
+import { type GroupRecord, newer, randomId } from '../raft/group/record.ts'
 import { type Disk, nodeDisk } from '../raft/log/disk.ts'
 import { lockFolder } from '../raft/log/folder.ts'
 import { isBatch } from '../raft/node/applier.ts'
@@ -74,9 +74,11 @@ async function lastState(disk: Disk, seat: Seat, settings: ServerSettings): Prom
     await log.close()
   }
   const { clusterId } = state.group
-  await refuseRunning(state.group, settings, RESTART)
+  // A newcomer's log may end before any of the present members had joined.
+  const group = newer(state.group, seat.group)
+  await refuseRunning(group, settings, RESTART)
   const head = { clusterId, index: log.lastIndex, timeMs: state.timeMs, version: state.version, records: machine.size }
-  return backupBytes({ ...head, group: state.group }, machine.snapshot())
+  return backupBytes({ ...head, group }, machine.snapshot())
 }
 
 /** After an interruption, only its backup may know the old members. Without a whole one, no seat was given up. */

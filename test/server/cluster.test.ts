@@ -2,6 +2,8 @@ import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { acquireLock, withLock } from '../../lib/index.ts'
+import { readIdentity, writeIdentity } from '../../lib/raft/group/identity-file.ts'
+import { nodeDisk } from '../../lib/raft/log/disk.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { leaderFirst, member, newAddress, pay, statusOf, three, votersAt } from './cluster.ts'
 import { alonce, killed, newFolder, patientStore } from './running.ts'
@@ -180,6 +182,23 @@ describe('each mistake has its sentence', () => {
     expect(await pay(store, 'second')).toBe('first')
     expect(await statusOf(a)).toMatchObject({ isRestored: true })
     expect((await alonce(['recover', '--data', b.data, '--accept-loss'])).err).toContain('was restored from this one')
+  })
+
+  test('recover refuses beside a member that only the folder’s seat knows, as that of a newcomer whose log is behind', async () => {
+    const first = await member({ name: 'a' })
+    await pay(patientStore(first.address), 'first')
+    await killed(first.running)
+    const behind = newFolder()
+    cpSync(first.data, behind, { recursive: true })
+    const a = await member(first)
+    const d = await member({ name: 'd', flags: ['--join', a.address] })
+    await expect.poll(() => votersAt(d)).toBe('(d) a')
+    await killed(a.running)
+    const disk = await nodeDisk(behind)
+    const [own, newcomers] = [await readIdentity(disk), await readIdentity(await nodeDisk(d.data))]
+    if (!own.seat || !newcomers.seat) throw new Error('Both have a seat')
+    await writeIdentity(disk, { ...own, seat: { ...own.seat, group: newcomers.seat.group } })
+    expect((await alonce(['recover', '--data', behind, '--accept-loss'])).err).toContain('Member d of this cluster is running')
   })
 
   test('a pause: another leads meanwhile', async () => {
