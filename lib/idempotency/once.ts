@@ -1,4 +1,4 @@
-import { checkOnce, labelText, refuseInstance } from '../check.ts'
+import { checkArity, checkOnce, labelText, refuseInstance } from '../check.ts'
 import { configInvalid, isAlonceError } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { isStillRead, type Signalling } from '../lease/ended.ts'
@@ -38,6 +38,7 @@ export interface WithIdempotencyOptions extends Omit<IdempotencyOptions<[]>, 'ke
 export async function withIdempotency<R>(options: WithIdempotencyOptions, fn: (operation: Operation) => R): Promise<Awaited<R>> {
   refuseInstance(options, 'withIdempotency')
   if (!('key' in options)) throw configInvalid('key', 'is required: a value, an array of parts, or a function.')
+  checkArity(options, 0)
   checkOnce(fn, 'fn')
   checkCall(undefined, options.context)
   const { context, key, scope, ...rest } = options

@@ -136,10 +136,12 @@ export async function resultOf<R>(fn: () => R, around: readonly unknown[] = []):
     refuseGenerator(value)
     return value
   }
-  const all = (value as unknown[]).map((one) => resultOf(() => one, [...around, value]))
+  // Only those that are there: a client's array may have millions of holes.
+  const items = Object.entries(value as unknown[]).filter(([name]) => /^\d+$/.test(name))
+  const all = items.map(async ([at, one]) => [at, await resultOf(() => one, [...around, value])])
   for (const one of await keepingAlive(Promise.allSettled(all)))
     if ('reason' in one && readable(() => comesOfAbort(one.reason))) throw one.reason
-  return Promise.all(all) as Promise<Awaited<R>>
+  return Object.assign([], Object.fromEntries(await Promise.all(all)), { length: (value as unknown[]).length })
 }
 
 /** Each value of Effect has a `pipe` too. */

@@ -166,10 +166,10 @@ test('bytes of another realm are stored: under jsdom, every Buffer is of one', a
 
 test('I49 an array that holds a promise and itself is returned, and does not run again', async () => {
   let turns = 0
-  const list: unknown[] = [Promise.resolve('paid')]
+  // biome-ignore lint/suspicious/noThenProperty: a promise that counts how often it is awaited
+  const list: unknown[] = [{ then: (resolve: (value: string) => void) => ++turns && resolve('paid') }]
   // Bounded, so that a walk without an end fails the test and leaves the heap alone.
   Object.defineProperty(list, 1, { enumerable: true, get: () => (turns < 100 ? list : undefined) })
-  list.map = (...args) => (++turns && Reflect.apply(Array.prototype.map, list, args)) as never
   const pay = makeIdempotent(async () => list, { store: memoryStore(), operation: 'pay', key: () => 1, onEvent: () => undefined })
   expect([(await pay())[0], turns]).toEqual(['paid', 1])
   await expect(pay()).rejects.toMatchObject({ code: 'RESULT_NOT_SERIALIZABLE' })

@@ -74,3 +74,20 @@ test('a deep array hides no generator behind it', async () => {
   const work = () => [deepArray(), (function* () {})()]
   await expect(withLock(common(), work).then(() => 'done')).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
 })
+
+/** As multer makes it of a field such as `items[2000000]`. */
+const sparse = (at: number, item: unknown): unknown[] => Object.assign([], { [at]: item })
+
+test('I49 a result with a client’s holes is not walked to its end, which would outlast the lease: it is held', async () => {
+  const fields = Array.from({ length: 20 }, () => sparse(50_000, 'x'))
+  const options = { ...common(), operation: 'pay', onEvent: () => undefined }
+  await withIdempotency(options, () => fields)
+  await expect(withIdempotency(options, book).then(() => 'replayed')).rejects.toMatchObject({ code: 'RESULT_NOT_SERIALIZABLE' })
+  await withIdempotency({ ...options, key: 'few' }, () => sparse(2, 'x'))
+  expect(await withIdempotency({ ...options, key: 'few' }, book)).toEqual([null, null, 'x'])
+})
+
+test('of an array with holes, only the items are awaited', async () => {
+  const results = await withLock(common(), () => sparse(50_000, book()))
+  expect([Object.keys(results).length, results.length, results.at(-1)]).toEqual([1, 50_001, 'booked'])
+})

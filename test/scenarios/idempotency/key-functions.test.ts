@@ -68,6 +68,14 @@ test('a form’s field `x[1000000]` is refused before its holes are walked; `x[1
   expect(await pay(Object.assign([], { 1: 'a' }))).toBe('paid')
 })
 
+test.each(['key', 'scope', 'fingerprint'])(
+  'I36 withIdempotency refuses a %s with a parameter: it gets no value',
+  async (option) => {
+    const given = { ...once(), key: 1, [option]: (id: string) => `order-${id}` }
+    await expect(withIdempotency(given, () => 'paid')).rejects.toMatchObject({ code: 'CONFIG_INVALID', option })
+  },
+)
+
 test.each<[string, string, () => unknown]>([
   ['key', 'idempotentBatch', () => idempotentBatch(async () => undefined, { ...once(), key: scope })],
   [
