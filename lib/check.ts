@@ -129,19 +129,26 @@ export function refuseGenerator(value: unknown): void {
 }
 
 const hasLazy = (value: unknown): boolean =>
-  hasItem(value, (one) => Object(one) === one && (isGeneratorObject(one) || isLazy(one as object)))
+  listsWith(value, (one) => Object(one) === one && (isGeneratorObject(one) || isLazy(one as object))).size > 0
 
-/** At any depth of an array, which may be a client's: deeper than the stack, or with holes for minutes, as `x[4000000000]` of a form. */
-export function hasItem(value: unknown, test: (item: unknown) => boolean): boolean {
-  if (!Array.isArray(value)) return false
-  const lists = new Set<readonly unknown[]>([value])
-  const look = (item: unknown): boolean => {
-    if (Array.isArray(item)) lists.add(item)
-    return test(item)
+/**
+ * The arrays that hold such an item at any depth, found in one walk. They may be a client's: deeper than the stack, or with holes for
+ * minutes, as `x[4000000000]` of a form.
+ */
+export function listsWith(value: unknown, test: (item: unknown) => boolean): Set<unknown[]> {
+  const found = new Set<unknown[]>()
+  if (!Array.isArray(value)) return found
+  const holders = new Map<unknown[], unknown[][]>([[value, []]])
+  for (const [list] of holders) {
+    const look = (item: unknown): void => {
+      if (Array.isArray(item) && !holders.get(item)?.push(list)) holders.set(item, [list])
+      if (test(item)) found.add(list)
+    }
+    const items = list.length > 1e3 ? Object.values(list) : list
+    for (let at = 0; at < items.length; at++) readable(() => look(items[at]))
   }
-  for (const list of lists)
-    if ((list.length > 1e3 ? Object.values(list) : list).some((item) => readable(() => look(item)))) return true
-  return false
+  for (const list of found) for (const holder of holders.get(list) ?? []) found.add(holder)
+  return found
 }
 
 /**

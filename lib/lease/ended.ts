@@ -1,5 +1,5 @@
 import type { AsyncLocalStorage } from 'node:async_hooks'
-import { hasItem, hasMethod, hasRun, isFetchMessage, readable, refuseGenerator } from '../check.ts'
+import { hasMethod, hasRun, isFetchMessage, listsWith, readable, refuseGenerator } from '../check.ts'
 import { AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
 import { keepingAlive } from '../runtime.ts'
@@ -127,21 +127,36 @@ export function anyOf(signals: readonly AbortSignal[]): AbortSignal {
  * find the lock and the operation that it belongs to. Promises in arrays are awaited, all of them. An abort counts before other
  * failures: it keeps a hold.
  *
- * @param around the arrays that hold the value: one may hold itself
  * @throws AlonceError `CONFIG_INVALID` for a generator
  */
-export async function resultOf<R>(fn: () => R, around: readonly unknown[] = []): Promise<Awaited<R>> {
-  const value = await fn()
-  if (around.includes(value) || !readable(() => hasItem(value, isPromise))) {
-    refuseGenerator(value)
-    return value
+export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
+  const copies = new Map<unknown, unknown[]>()
+  // Each gives its failure, if it has one.
+  const waits: Promise<unknown[]>[] = []
+  // The lists that hold promises are copied, and each promise puts its value in its place.
+  function filled(value: unknown): unknown {
+    const lists = [...(readable(() => listsWith(value, isPromise)) ?? [])].filter((list) => !copies.has(list))
+    for (const list of lists) copies.set(list, Object.assign([], { length: list.length }))
+    for (const list of lists) {
+      const copy = copies.get(list) ?? []
+      const settle = async (at: number, item: unknown): Promise<unknown[]> => {
+        copy[at] = filled(await item)
+        return []
+      }
+      // Only the items that are there: a client's array may have millions of holes.
+      for (const [at, item] of Object.entries(list).filter(([name]) => /^\d+$/.test(name))) {
+        copy[Number(at)] = copies.get(item) ?? item
+        if (readable(() => isPromise(item))) waits.push(settle(Number(at), item).catch((error) => [error]))
+      }
+    }
+    return copies.get(value) ?? value
   }
-  // Only those that are there: a client's array may have millions of holes.
-  const items = Object.entries(value as unknown[]).filter(([name]) => /^\d+$/.test(name))
-  const all = items.map(async ([at, one]) => [at, await resultOf(() => one, [...around, value])])
-  for (const one of await keepingAlive(Promise.allSettled(all)))
-    if ('reason' in one && readable(() => comesOfAbort(one.reason))) throw one.reason
-  return Object.assign([], Object.fromEntries(await Promise.all(all)), { length: (value as unknown[]).length })
+  const result = filled(await fn())
+  const failures: unknown[] = []
+  for (const wait of waits) failures.push(...(await keepingAlive(wait)))
+  if (failures.length > 0) throw failures.find((error) => readable(() => comesOfAbort(error))) ?? failures[0]
+  refuseGenerator(result)
+  return result as Awaited<R>
 }
 
 /** Each value of Effect has a `pipe` too. */

@@ -54,7 +54,7 @@ function refuseDurable(args: readonly unknown[]): void {
   )
 }
 
-/** Only where Lambda itself can be the caller: elsewhere the event's two members are a client's, and may follow an effect. */
+/** Not within an operation, nor without a context: there the event's two members are a client's, and may follow an effect. */
 function isDurableInvocation([event, ...others]: readonly unknown[]): boolean {
   if (!(isObject(event) && 'DurableExecutionArn' in event && 'CheckpointToken' in event)) return false
   const context = findContext(others)

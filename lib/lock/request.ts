@@ -2,7 +2,7 @@ import { detached } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { type AlonceEvent, emit, type LockEventName, unrejected } from '../events.ts'
 import { isInOperation, type LambdaContext, TimeLimit } from '../lease/invocation.ts'
-import { type KeyPart, lockKey, lockName } from '../records/key.ts'
+import { type KeyPart, lockKey } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
 import type { LockSettings } from './options.ts'
 
@@ -36,7 +36,8 @@ export function lockRequests<A extends readonly unknown[]>(
   const { several, label = requestId, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent } = settings
   // Field by field: V8 is slow to leave fields out of a copy, and to add some.
   const requestFor = (part: KeyPart): LockRequest => {
-    const [name, key] = [lockName(part), detached(lockKey(part))]
+    const key = detached(lockKey(part))
+    const name = key.slice('lock/'.length)
     return { name, key, limit, sharesLimit, label, store, share, fair, leaseMs, timeoutMs, waitMs, signal, onEvent }
   }
   if (!several) return [requestFor(key)]

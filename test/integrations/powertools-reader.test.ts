@@ -339,6 +339,12 @@ describe('the reader’s options', () => {
     await expect(powertoolsReader(usable).find(args, {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })
   })
 
+  test('a client’s "bodyUsed" makes no Request of an event', async () => {
+    const send = vi.fn(() => Promise.reject(new Error('asked')))
+    await expect(powertoolsReader({ ...usable, client: { send } }).find([{ bodyUsed: 0 }], {})).rejects.toThrow()
+    expect(send).toHaveBeenCalled()
+  })
+
   test('a "payload" that takes an argument is refused where there is none: no old record would be found', async () => {
     const reader = powertoolsReader({ ...usable, payload: (event?: { id: string }) => event?.id })
     await expect(reader.find([], {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })

@@ -32,7 +32,7 @@ test.each([
 
 test('a response is not touched: that of Hono’s adapter would rebuild itself, and lose its later headers', async () => {
   const bodyUsed = vi.fn(() => false)
-  await withLock({ store: memoryStore(), key: 'a' }, () => Object.defineProperty({}, 'bodyUsed', { get: bodyUsed }))
+  await withLock({ store: memoryStore(), key: 'a' }, () => Object.defineProperty(new Response(), 'bodyUsed', { get: bodyUsed }))
   expect(bodyUsed).not.toHaveBeenCalled()
 })
 

@@ -1,7 +1,8 @@
-import { makeIdempotent, makeLocked, withIdempotency, withLock } from 'alonce'
+import { setImmediate } from 'node:timers/promises'
+import { acquireLock, makeIdempotent, makeLocked, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { memoryStore } from 'alonce/memory'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 
 /** What a client has put into its JSON is data: no check for a developer's mistake may take it for one, after an effect. */
 const context = { getRemainingTimeInMillis: () => 30_000 }
@@ -66,8 +67,50 @@ test('a label that is a number is shown', async () => {
 const deepArray = (): unknown => JSON.parse(`${'['.repeat(100_000)}${']'.repeat(100_000)}`)
 
 test('a deep array hides no promise behind it: the lock is held until that has settled', async () => {
-  const [, paid] = await withLock(common(), () => [deepArray(), book()])
-  expect(paid).toBe('booked')
+  const options = common()
+  const [, isHeld] = await withLock(options, (lock) => [deepArray(), setImmediate().then(() => lock.remainingMs() > 0)])
+  expect(isHeld).toBe(true)
+})
+
+test('the lists above a promise are read as often at any depth: a client chooses it', async () => {
+  const readsAt = async (depth: number) => {
+    let reads = 0
+    let list: unknown[] = Object.defineProperty([], 0, { enumerable: true, get: () => ++reads && book() })
+    for (let level = 0; level < depth; level++) list = [list]
+    const result = await withLock(common(), () => list)
+    expect(result.flat(depth)).toEqual(['booked'])
+    return reads
+  }
+  expect(await readsAt(200)).toBe(await readsAt(2))
+})
+
+test('only the lists that hold a promise are copied, each once', async () => {
+  const rows = Object.assign([1], { count: 1 })
+  const shared: unknown[] = [book()]
+  shared.push(Promise.resolve(shared))
+  const [same, one, other] = await withLock(common(), () => [rows, shared, shared] as const)
+  expect([same === rows, one === other, one[0], one[1] === one]).toEqual([true, true, 'booked', true])
+})
+
+test.each<[string, string, (order: Order) => Promise<unknown>, string]>([
+  [
+    'looks like a batch',
+    '{"eventSource":"aws:sqs"}',
+    async (order) => {
+      const options = common()
+      const rival = await acquireLock(options)
+      return await makeLocked(book, { ...options, onHeld: 'skip' })(order).finally(() => rival.release())
+    },
+    'LOCK_HELD',
+  ],
+  [
+    'has no fingerprint',
+    '{"note":1e21}',
+    (order) => withIdempotency({ ...common(), operation: 'book', fingerprint: () => order }, book),
+    'KEY_INVALID',
+  ],
+])('as payments.md warns, an inner call refuses a payload that %s', async (_, body, inner, code) => {
+  await expect(withIdempotency({ ...common(), operation: 'pay' }, () => inner(JSON.parse(body)))).rejects.toMatchObject({ code })
 })
 
 test('a deep array hides no generator behind it', async () => {
@@ -90,4 +133,15 @@ test('I49 a result with a client’s holes is not walked to its end, which would
 test('of an array with holes, only the items are awaited', async () => {
   const results = await withLock(common(), () => sparse(50_000, book()))
   expect([Object.keys(results).length, results.length, results.at(-1)]).toEqual([1, 50_001, 'booked'])
+})
+
+test('of several promises that fail, the first in the list counts, not the fastest', async () => {
+  const late = () => setImmediate().then(() => Promise.reject(new Error('declined')))
+  await expect(withLock(common(), () => [late(), Promise.reject(new Error('no mail'))])).rejects.toThrow('declined')
+})
+
+test('as keys.md warns, withIdempotency gives a fingerprint no arguments', async () => {
+  const fingerprint = vi.fn(() => null)
+  await withIdempotency({ ...common(), operation: 'pay', fingerprint, context }, book)
+  expect(fingerprint.mock.calls).toEqual([[]])
 })
