@@ -151,3 +151,21 @@ test.each([
   const request = new Request(`https://${host}/pay/100000`, { method: 'POST', headers: { 'idempotency-key': 'k1', host } })
   expect((await fetchIdempotency(() => new Response(), options())(request)).status).toBe(status)
 })
+
+test.each([
+  [{ host: '' }, 400],
+  [{ 'x-forwarded-proto': 'http://shop/pay/100?x=' }, 400],
+  [{ 'x-forwarded-host': 'shop/pay/100?x=' }, 400],
+  [{ 'x-forwarded-proto': 'https, http', 'x-forwarded-host': 'shop:443, edge' }, 200],
+])('I43 %j gets %i: adapters make the URL of these too', async (headers, status) => {
+  const request = new Request('https://shop/pay/100000', { method: 'POST', headers: { 'idempotency-key': 'k1', ...headers } })
+  expect((await fetchIdempotency(() => new Response(), options())(request)).status).toBe(status)
+})
+
+test('I43 a target without a host is another request: a router may take its first segment for one', async () => {
+  const pay = fetchIdempotency(() => new Response(), options())
+  const to = (url: string) =>
+    Object.defineProperty(new Request(url, { method: 'POST', headers: { 'idempotency-key': 'k1' } }), 'url', { value: url })
+  await pay(to('http://shop/large/pay'))
+  expect((await pay(to('http:///large/pay'))).status).toBe(422)
+})

@@ -82,7 +82,7 @@ function warnOfUnread(error: unknown): void {
 }
 
 /** Not by `URL`, which drops `/1000/..` and all behind a `#`, even one in the header `Host`. A router may still read them. */
-const TARGET = /^(?:\w+:\/\/[\w.:[\]-]*)?([^?]*)(.*)$/s
+const TARGET = /^(?:\w+:\/\/[\w.:[\]-]+)?([^?]*)(.*)$/s
 
 async function requestOf(request: Request): Promise<HttpRequest> {
   const [, path = '', search = ''] = TARGET.exec(request.url) ?? []

@@ -47,8 +47,11 @@ export function parsedQuery(text: string): HttpRequest['query'] {
 /** Why the default fingerprint can't compare this request, for its client. */
 export function objectionTo({ query, header }: HttpRequest): string | undefined {
   if (query === 'too-long') return TOO_MANY_PARAMETERS
-  // Adapters put it before the path, where it would stand for another one.
-  if (/[/?#\\]/.test(header('host').join())) return 'The header Host holds more than a host and a port. Send only those.'
+  // Adapters put them before the path, where they would stand for another one, or leave its first segment to be the host.
+  const odd = ['Host', 'X-Forwarded-Host', 'X-Forwarded-Proto'].find((name) =>
+    header(name.toLowerCase()).some((value) => (value === '' ? name === 'Host' : /[/?#\\]/.test(value))),
+  )
+  if (odd) return `The header ${odd} is empty, or holds a path. Send only what its name says.`
   // Hosts read the first, the last or all of them, and may not tell us whether they came in one line.
   const twice = ['Content-Type', 'Content-Encoding'].find((name) => {
     const values = header(name).join().split(',')
