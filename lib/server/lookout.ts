@@ -41,7 +41,10 @@ export class Lookout {
     if (leader !== undefined && leader !== this.#leader) this.#report({ event: 'leader', message: `${leader} leads.` })
     this.#leader = leader
     this.#looksWithoutLeader = leader === undefined ? this.#looksWithoutLeader + 1 : 0
-    const message = this.#looksWithoutLeader >= SETTLED_LOOKS ? noLeader(members) : undefined
+    // The members in a log that is behind may have left long ago: their silence says nothing.
+    const isBehind = (this.#surroundings.transport.group?.revision ?? 0) > this.#node.group.revision
+    const isNewcomer = isBehind && !members.some(({ id }) => id === this.#node.id)
+    const message = this.#looksWithoutLeader >= SETTLED_LOOKS ? noLeader(isNewcomer ? [] : members) : undefined
     if (message !== undefined && message !== this.#complaint) this.#report({ event: 'no-leader', message })
     this.#complaint = message
   }

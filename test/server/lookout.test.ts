@@ -13,3 +13,17 @@ test.each([
   for (let looks = 0; looks < 20; looks++) lookout.look(0)
   expect(said).toEqual(expected)
 })
+
+test.each([
+  [1, expect.stringContaining('alonce recover')],
+  [7, 'This member has not received the records yet.'],
+])('a member whose log has revision 1 of the members, and that has heard of revision %i, says %s', (revision, expected) => {
+  const said: string[] = []
+  const members = [1, 2, 3].map((id) => ({ id, name: `m${id}`, address: `m${id}:1` }))
+  const status = () => ({ configuration: { voters: [1, 2, 3], votersOutgoing: [] }, progress: [] })
+  const node = { id: 4, group: { revision: 1, members }, status }
+  const surroundings = { transport: { members: [], outgoing: new Map(), group: { revision, members } } }
+  const lookout = new Lookout(node as never, surroundings as never, ({ message }) => said.push(message))
+  for (let looks = 0; looks < 20; looks++) lookout.look(0)
+  expect(said).toEqual([expected])
+})
