@@ -171,6 +171,32 @@ test.skipIf(missing)('a server whose snapshot has failed replays, but tells no h
   await redis.kill()
 })
 
+// Needs Redis. The promotion is Sentinel's first step: it tells the other replica and the old primary only later.
+test.skipIf(missing).each([
+  [1, 2],
+  [2, 1],
+])('one of two replicas is promoted under min-replicas-to-write %i: a payment is made %i times', async (least, times) => {
+  const primary = await startRedis(['--min-replicas-to-write', `${least}`, '--repl-diskless-sync-delay', '0'])
+  onTestFinished(() => primary.stop())
+  const follow = async () => {
+    const replica = await startRedis(['--replicaof', '127.0.0.1', new URL(primary.url).port])
+    onTestFinished(() => replica.stop())
+    const client = quiet(new Redis(replica.url))
+    await expect.poll(() => client.info('replication')).toContain('master_link_status:up')
+    return client
+  }
+  const [promoted, old] = [await follow(), quiet(new Redis(primary.url))]
+  await follow()
+  await expect.poll(() => old.info('replication')).toContain('min_slaves_good_slaves:2')
+  await promoted.replicaof('NO', 'ONE')
+  await expect.poll(() => old.info('replication')).toContain('min_slaves_good_slaves:1')
+  const charge = vi.fn()
+  const pay = (client: Redis) => withIdempotency({ store: redisStore({ client }), operation: 'pay', key: 'p1' }, charge)
+  await pay(old).catch((error) => expect(error.code).toBe('STORE_UNAVAILABLE'))
+  await pay(promoted)
+  expect(charge).toHaveBeenCalledTimes(times)
+})
+
 // Needs Redis.
 test.skipIf(missing)('a user who can’t tell a replica from a primary believes no row', async () => {
   await admin.acl('SETUSER', 'blind', 'on', '>pw', '~*', '+@all', '-renamenx')
