@@ -1,5 +1,5 @@
 import { isProxy } from 'node:util/types'
-import { readable } from '../../check.ts'
+import { isObject, readable } from '../../check.ts'
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../../errors.ts'
 import { wasConnected } from '../call.ts'
 import { refusedRow, transactionOpen, unanswered } from '../rows/rows.ts'
@@ -227,8 +227,8 @@ export function askWithin(client: PostgresClient): Ask {
   if (isPool(client) || isSql || isPglite(client)) throw notInTransaction()
   return async (text, values) => {
     const reply = await send(text, values)
-    if (!reply) throw noRows()
-    return [...rowsIn(reply)].map(inLowerCase)
+    if (!isObject(reply)) throw noRows()
+    return rowsIn(reply).map(inLowerCase)
   }
 }
 
@@ -264,8 +264,11 @@ function sendOf(client: PostgresClient, option: string): (...statement: Paramete
 }
 
 function rowsIn(reply: Reply): readonly Answer[] {
-  const rows = 'rows' in reply ? reply.rows : reply
-  if (Symbol.iterator in rows && !Array.isArray(rows[0])) return rows as readonly Answer[]
+  // As from a `query` that swallows its failures: that is an outage, and a result must be sent again.
+  if (!isObject(reply)) throw new Error('The query gave no rows')
+  const given: unknown = 'rows' in reply ? reply.rows : reply
+  const rows = isObject(given) && Symbol.iterator in given ? [...(given as Iterable<unknown>)] : undefined
+  if (rows?.every((row) => isObject(row) && !Array.isArray(row))) return rows as Answer[]
   throw noRows()
 }
 

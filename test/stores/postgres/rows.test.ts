@@ -335,8 +335,11 @@ else
       await expect(rows.load('k')).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
     })
 
-    test('I33 nor is a query that resolves to its first row', async () => {
-      const query = (text: string, values: unknown[]) => pool.query(text, values).then((result) => result.rows[0])
+    test.each<[string, (result: pg.QueryResult) => unknown]>([
+      ['its first row', ({ rows }) => rows[0]],
+      ['the first column', ({ rows }) => rows.map((row) => Object.values(row)[0])],
+    ])('I33 nor is a query that resolves to %s', async (_, take) => {
+      const query = (text: string, values: unknown[]) => pool.query(text, values).then(take) as never
       const rows = postgresRows({ client: { query }, table: (await open()).name })
       await expect(rows.load('k')).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
     })
