@@ -1,4 +1,4 @@
-import { computed } from '../check.ts'
+import { checkArity, computed } from '../check.ts'
 import { AlonceError, configInvalid } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { heldByCaller, isOwnGrant, ownLock } from './current-lock.ts'
@@ -53,6 +53,7 @@ function requestsOf(options: AcquireOptions, entrance: ApiFunction, fn: unknown)
   // Other libraries take the work here.
   if (typeof fn === 'function') throw configInvalid('fn', 'would never run. Use withLock.')
   const settings = lockSettings(options, entrance)
+  checkArity(options, 0)
   return lockRequests(settings, computed(settings.key, []), options.context)
 }
 

@@ -1,4 +1,4 @@
-import { checkWrappable, computed, readable } from '../check.ts'
+import { checkArity, checkWrappable, computed, readable } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import { earlyEndOf, leasesAround } from '../lease/around.ts'
 import { innermost, isStillRead, type Signalling } from '../lease/ended.ts'
@@ -41,6 +41,7 @@ export async function withLock<R>(options: WithLockOptions, fn: (lock: Lock | un
 export async function withLock(options: WithLockOptions, fn: (lock: Lock) => unknown): Promise<unknown> {
   checkWrappable(fn, 'fn')
   const settings = lockSettings(options, 'withLock')
+  checkArity(options, 0)
   checkCall(undefined, options.context)
   const key = computed(settings.key, [])
   return runUnder(await enter(settings, key, options.context), fn as (lock: Lock | undefined) => unknown)

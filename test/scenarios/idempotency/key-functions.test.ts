@@ -1,6 +1,6 @@
 import { runInNewContext } from 'node:vm'
 import middy from '@middy/core'
-import { acquireLock, makeLocked, withIdempotency, withLock } from 'alonce'
+import { acquireLock, makeLocked, tryAcquireLock, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
@@ -73,6 +73,20 @@ test.each(['key', 'scope', 'fingerprint'])(
   async (option) => {
     const given = { ...once(), key: 1, [option]: (id: string) => `order-${id}` }
     await expect(withIdempotency(given, () => 'paid')).rejects.toMatchObject({ code: 'CONFIG_INVALID', option })
+  },
+)
+
+const account = (id?: string) => ['account', id ?? 'house']
+
+test.each<[string, string, () => Promise<unknown>]>([
+  ['withLock', 'key', () => withLock({ ...common(), key: account }, () => 'paid')],
+  ['withLock', 'keys', () => withLock({ ...common(), keys: account }, () => 'paid')],
+  ['acquireLock', 'key', () => acquireLock({ ...common(), key: account })],
+  ['tryAcquireLock', 'key', () => tryAcquireLock({ ...common(), key: account })],
+])(
+  '%s refuses a %s with a parameter: it would lock another name than makeLocked with the same options',
+  async (_, option, call) => {
+    await expect(call()).rejects.toMatchObject({ code: 'CONFIG_INVALID', option })
   },
 )
 
