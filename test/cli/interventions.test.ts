@@ -166,6 +166,12 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect([await refund(), seen]).toEqual([{ id: 're_1' }, []])
   })
 
+  test('docs/operate/erase.md: a settled record keeps its label', async () => {
+    const { cli } = await stuck()
+    await cli.run('settle', 'refund', 'r-1', '--result', '1', ...WHY)
+    expect(await cli.json<OnceView>('get', 'refund', 'r-1')).toMatchObject({ state: 'completed', label: 'req-1' })
+  })
+
   test('settle --json names the checkpoints that the record loses, and takes the retainMs Infinity', async () => {
     const { cli } = await stuck()
     const { out } = await cli.run('settle', 'refund', 'r-1', '--result', '1', '--retain', 'Infinity', '--json', ...WHY)
