@@ -145,7 +145,8 @@ export function listsWith(value: unknown, test: (item: unknown) => boolean): Set
       if (test(item)) found.add(list)
     }
     const items = list.length > 1e3 ? Object.values(list) : list
-    for (let at = 0; at < items.length; at++) readable(() => look(items[at]))
+    // This way leaves out the holes.
+    items.forEach((item) => void readable(() => look(item)))
   }
   for (const list of found) for (const holder of holders.get(list) ?? []) found.add(holder)
   return found

@@ -180,18 +180,21 @@ export interface Codec {
  */
 export const jsonCodec: Codec = {
   id: 'json',
-  encode: (value) => Buffer.from(JSON.stringify(value, refusing()) ?? '', 'utf8'),
+  encode: (value) => Buffer.from(JSON.stringify(value, countingHoles(refuseHollow)) ?? '', 'utf8'),
   decode: (bytes) => (bytes.byteLength === 0 ? undefined : JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))),
 }
 
 /** In all arrays together. One field of a form, `x[30000000]`, makes enough of them to block the process until its leases end. */
 const MAX_HOLES = 100_000
 
-function refusing(): (this: object, name: string, value: unknown) => unknown {
+/** For one call of `JSON.stringify`. */
+export function countingHoles(
+  next = (_name: string, value: unknown): unknown => value,
+): (this: object, name: string, value: unknown) => unknown {
   let holes = 0
   return function (name, value) {
     if (value === undefined && !(name in this) && ++holes > MAX_HOLES) throw new RangeError('its arrays have too many holes')
-    return refuseHollow(name, value)
+    return next(name, value)
   }
 }
 

@@ -14,10 +14,11 @@ export type TransactionOutcome =
 export const snapshotOf = <T>(given: T): T => (readable(() => copyOf(given)) as T | undefined) ?? given
 
 function copyOf(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(copyOf)
   if (value instanceof Set) return new Set(value)
-  if (!value || typeof value !== 'object' || !isPlain(value)) return value
-  return objectOf(Object.entries(value).map(([name, member]) => [name, copyOf(member)]))
+  if (!value || typeof value !== 'object' || !(isPlain(value) || Array.isArray(value))) return value
+  const copy = objectOf(Object.entries(value).map(([name, member]) => [name, copyOf(member)]))
+  // Not by `map`: a client's array may have millions of holes.
+  return Array.isArray(value) ? Object.assign([], copy, { length: value.length }) : copy
 }
 
 /**

@@ -1,6 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { acquireLock, makeIdempotent, makeLocked, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
+import { httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { expect, test, vi } from 'vitest'
 
@@ -128,6 +129,49 @@ test('I49 a result with a client’s holes is not walked to its end, which would
   await expect(withIdempotency(options, book).then(() => 'replayed')).rejects.toMatchObject({ code: 'RESULT_NOT_SERIALIZABLE' })
   await withIdempotency({ ...options, key: 'few' }, () => sparse(2, 'x'))
   expect(await withIdempotency({ ...options, key: 'few' }, book)).toEqual([null, null, 'x'])
+})
+
+test('I49 so it is when it is the whole answer to a request', async () => {
+  const options = { store: memoryStore(), operation: 'pay', onEvent: () => undefined }
+  const pay = httpIdempotency(async () => ({ items: sparse(200_000, 'x') }), options)
+  const event = { rawPath: '/', headers: { 'idempotency-key': 'k1' }, requestContext: { http: { method: 'POST' } }, body: '' }
+  await pay(event, context)
+  expect(await pay(event, context)).toMatchObject({ body: expect.stringContaining('RESULT_NOT_SERIALIZABLE') })
+})
+
+/** A list with 999 holes, and how often somebody has read one of them, or asked whether it is there. */
+function watchedHoles(trap: 'get' | 'has') {
+  const asked = vi.fn()
+  const look = (list: unknown[], name: string | symbol) => {
+    if (name === '500') asked()
+    return Reflect[trap](list, name)
+  }
+  return { asked, list: new Proxy(sparse(999, 'x'), { [trap]: look }) }
+}
+
+test('the holes of a short list are not read either: a form can have thousands of those', async () => {
+  const { asked, list } = watchedHoles('get')
+  await withLock(common(), () => [list])
+  expect(asked).not.toHaveBeenCalled()
+})
+
+test('those of a record’s key are not walked', async () => {
+  const { asked, list } = watchedHoles('has')
+  const handler = idempotentBatch(book, {
+    ...common(),
+    key: () => ({ list }) as never,
+    operation: 'pay',
+    onRecordFailure: vi.fn(),
+  })
+  await handler(
+    {
+      Records: [
+        { messageId: 'm1', eventSourceARN: 'arn:aws:sqs:eu-west-1:1:q', body: '', attributes: { ApproximateReceiveCount: '1' } },
+      ],
+    },
+    context,
+  ).catch(vi.fn())
+  expect(asked).not.toHaveBeenCalled()
 })
 
 test('of an array with holes, only the items are awaited', async () => {

@@ -154,6 +154,9 @@ test.each([
 
 test.each([
   [{ host: '' }, 400],
+  [{ host: ':80' }, 400],
+  [{ 'x-forwarded-host': 'shop,' }, 400],
+  [{ 'x-forwarded-host': '' }, 200],
   [{ 'x-forwarded-proto': 'http://shop/pay/100?x=' }, 400],
   [{ 'x-forwarded-host': 'shop/pay/100?x=' }, 400],
   [{ 'x-forwarded-proto': 'https, http', 'x-forwarded-host': 'shop:443, edge' }, 200],

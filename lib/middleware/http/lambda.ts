@@ -3,6 +3,7 @@ import { arityOf, checkOnce, refuseServerResponse } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import { isPromise } from '../../events.ts'
 import { canonicalJson } from '../../idempotency/key.ts'
+import { countingHoles } from '../../idempotency/result-encoding.ts'
 import { checkCall, findContext, type LambdaContext } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
@@ -145,7 +146,7 @@ function without(answer: unknown, omitted: ReadonlySet<string>): unknown {
 function structured(kept: unknown, form: EventForm): unknown {
   if (form !== 'http' || isStructured(kept)) return kept
   if (typeof kept !== 'string' && (typeof kept !== 'object' || kept === null)) return kept
-  const body = typeof kept === 'string' ? kept : JSON.stringify(kept)
+  const body = typeof kept === 'string' ? kept : JSON.stringify(kept, countingHoles())
   return {
     statusCode: 200,
     headers: { 'content-type': 'application/json' },

@@ -44,14 +44,17 @@ export function parsedQuery(text: string): HttpRequest['query'] {
   return pairs.length === 0 || sent.every((one) => PLAIN_PARAMETER.test(one)) ? pairs : [...pairs, ['', text]]
 }
 
+/** A path, or an entry that is empty or only a port. */
+const NO_HOST = /[/?#\\]|(?:^|,)[ \t]*(?:[:,]|$)/
+
 /** Why the default fingerprint can't compare this request, for its client. */
 export function objectionTo({ query, header }: HttpRequest): string | undefined {
   if (query === 'too-long') return TOO_MANY_PARAMETERS
   // Adapters put them before the path, where they would stand for another one, or leave its first segment to be the host.
   const odd = ['Host', 'X-Forwarded-Host', 'X-Forwarded-Proto'].find((name) =>
-    header(name.toLowerCase()).some((value) => (value === '' ? name === 'Host' : /[/?#\\]/.test(value))),
+    header(name.toLowerCase()).some((value) => (value === '' ? name === 'Host' : NO_HOST.test(value))),
   )
-  if (odd) return `The header ${odd} is empty, or holds a path. Send only what its name says.`
+  if (odd) return `The header ${odd} has an empty entry, or a path. Send only what its name says.`
   // Hosts read the first, the last or all of them, and may not tell us whether they came in one line.
   const twice = ['Content-Type', 'Content-Encoding'].find((name) => {
     const values = header(name).join().split(',')
