@@ -212,8 +212,9 @@ export function refuseLateCallback<R>(returned: R, args: readonly unknown[]): R 
 /** As hosts see it: a bound async method counts too. */
 export const looksAsync = (fn: object): boolean => Reflect.get(fn, Symbol.toStringTag) === 'AsyncFunction'
 
-/** The response of `node:http` in Koa's context (`res`) or Fastify's reply (`raw`). */
-const heldBy = (arg: unknown, name: 'res' | 'raw'): unknown => isObject(arg) && 'request' in arg && arg[name]
+/** The response of `node:http` in Koa's context (`res`) or Fastify's reply (`raw`). GraphQL Yoga's context has `request` and `res` too. */
+const heldBy = (arg: unknown, name: 'res' | 'raw'): unknown =>
+  isObject(arg) && (name === 'res' ? 'originalUrl' : 'request') in arg && arg[name]
 
 /** Fastify waits for the reply of a handler that returns nothing, but answers 200 when a wrapper's promise resolves without one. */
 export function refuseLateReply(fn: { readonly length: number }, [, reply]: readonly unknown[]): void {

@@ -196,7 +196,7 @@ test.each<[string, WebHandler]>([
 describe('makeIdempotent and the frameworks that hold the response of node:http', () => {
   const request = new IncomingMessage(new Socket())
   const response = new ServerResponse(request)
-  const koa = { request: { res: response }, res: response }
+  const koa = { request: { res: response }, res: response, originalUrl: '/' }
   const fastify = { request: { raw: request }, raw: response }
   const express = Object.assign(request, { res: response })
   const call = (handler: (...args: object[]) => unknown, args: object[]) =>
@@ -213,6 +213,7 @@ describe('makeIdempotent and the frameworks that hold the response of node:http'
   test.each([
     ['a handler of Fastify that takes no reply: what it returns is the answer', [fastify.request, fastify]],
     ['a function of Express’ request', [express]],
+    ['a function of GraphQL Yoga’s context', [{ request: new Request('http://shop/'), req: request, res: response }]],
   ])('it takes %s', async (_name, args) => {
     expect(await call(async (_request: object) => 'paid', args)).toBe('paid')
   })
