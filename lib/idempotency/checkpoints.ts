@@ -20,6 +20,8 @@ const MAX_CHECKPOINT_BYTES = 262_144
 
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
+/** So many are never within each other: where a step starts the next job, they are those of earlier ones. */
+const MAX_SURROUNDING = 256
 
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */
 export class Checkpoints {
@@ -105,7 +107,7 @@ export class Checkpoints {
     this.#underWay.add(step)
     underLock?.add(owner, id, Promise.race([over, ended]))
     keepOpenForStep(owner, step)
-    resolve(surrounding.run([...outer, id], () => this.#run(name, fn, onRun)))
+    resolve(surrounding.run([...outer.slice(-MAX_SURROUNDING), id], () => this.#run(name, fn, onRun)))
     return run
   }
 

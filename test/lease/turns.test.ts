@@ -1,6 +1,7 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 
@@ -51,4 +52,19 @@ test('a step from a lock’s failed function is refused, however many jobs have 
     return late
   })
   await expect(call).rejects.toMatchObject({ code: 'LEASE_ENDED' })
+})
+
+test('a job whose step starts the next turn does not remember all earlier steps', async () => {
+  using entered = vi.spyOn(AsyncLocalStorage.prototype, 'run')
+  const store = memoryStore()
+  const turns = 600
+  await new Promise((resolve) => {
+    const turn = (key: number): unknown =>
+      withIdempotency({ store, operation: 'poll', key }, ({ checkpoint }) =>
+        checkpoint('next', () => void setImmediate(key < turns ? turn : resolve, key + 1)),
+      )
+    turn(1)
+  })
+  const steps = entered.mock.calls.map(([kept]) => kept).findLast(Array.isArray)
+  expect(steps?.length).toBeLessThan(turns / 2)
 })
