@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
+import { analyse } from 'scslre'
 import { describe, expect, test } from 'vitest'
 import { parseAst } from 'vitest/node'
 
@@ -101,6 +102,28 @@ test.each(['lib', 'infra', 'functions', 'dev', 'demo', 'bench'])(
 test('store.ts, the one idea, stays within sight', () => {
   const code = sources.find((source) => source.path === 'stores/store.ts')?.text.split('\n') ?? []
   expect(code.filter((line) => line.trim() !== '' && !/^\s*(\/?\*|\/\/)/.test(line)).length).toBeLessThan(80)
+})
+
+describe('no regular expression takes more than linear time: a client’s text would stop the renewals', () => {
+  /** They read only what the developer or the operator has written. */
+  const OF_SETTINGS = /^(cli\/|stores\/address\.ts|middleware\/jmespath\.ts)/
+
+  function slowPatternsIn(text: string): readonly string[] {
+    const slow: string[] = []
+    visit(parseAst(text, { lang: 'ts' }) as unknown as Node, (node) => {
+      const { pattern: source, flags } = Object(node['regex'])
+      if (source !== undefined && analyse({ source, flags }).reports.length > 0) slow.push(source)
+    })
+    return slow
+  }
+
+  test('in lib/', () => {
+    expect(sources.filter(({ path }) => !OF_SETTINGS.test(path)).flatMap(({ text }) => slowPatternsIn(text))).toEqual([])
+  })
+
+  test('the check finds a planted one', () => {
+    expect(slowPatternsIn('/^a+$/.test(text) || / +$/.test(text)')).toEqual([' +$'])
+  })
 })
 
 describe('imports go one way', () => {

@@ -28,7 +28,7 @@ export function onceKey(operation: string, parts: KeyParts): RecordKey {
 const ACCIDENT = /^(?:undefined|null|NaN|Invalid [Dd]ate\w*|(?:\[object [\w ]+\][, ]*)+)$/
 
 /** A template that nobody has filled in: `$owner`, `$(uuidgen)`, `{key}`, `{{$guid}}`. Ids are longer, or have digits. */
-const TEMPLATE = /^(?:\$[a-z_]{1,16}|(?:\$\(|[$#]?\{+)(?:[a-z_.$( -]|\d(?=\()){1,24}[) ]*[)}]+)$/i
+const TEMPLATE = /^(?:\$[a-z_]{1,16}|(?:\$\(|[$#]?\{{1,4})(?:[a-z_.$( -]|\d(?=\()){1,24}[) ]{0,8}[)}]{1,8})$/i
 
 /** For what comes by HTTP, from Python, Go and shells too. */
 export const isAccident = (key: string): boolean =>

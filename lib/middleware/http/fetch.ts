@@ -82,14 +82,15 @@ function warnOfUnread(error: unknown): void {
 }
 
 /** Not by `URL`, which drops `/1000/..` and all behind a `#`, even one in the header `Host`. A router may still read them. */
-const TARGET = /^(?:\w+:\/\/[\w.:[\]-]+)?([^?]*)(.*)$/s
+const ORIGIN = /^\w+:\/\/[\w.:[\]-]+/
 
 async function requestOf(request: Request): Promise<HttpRequest> {
-  const [, path = '', search = ''] = TARGET.exec(request.url) ?? []
+  const target = `${request.url}`.replace(ORIGIN, '')
+  const [path = ''] = target.split('?', 1)
   return {
     method: request.method.toUpperCase(),
     path,
-    query: parsedQuery(search),
+    query: parsedQuery(target.slice(path.length)),
     body: request.body ? await bodyOf(request) : Buffer.alloc(0),
     header: (name) => {
       const value = request.headers.get(name)

@@ -328,7 +328,7 @@ function stateOf(error: Fields): string {
   const message = String(error['message'])
   if (code !== undefined && code !== '08P01') return String(code)
   if (/authentication failed|no such user|login rejected|SSL required|client password must/.test(message)) return '28000'
-  return /no such database|database .* does not exist/.test(message) ? '3D000' : String(code)
+  return /no such database|database .{1,200} does not exist/.test(message) ? '3D000' : String(code)
 }
 
 export function failure(thrown: unknown, key?: string): AlonceError {
