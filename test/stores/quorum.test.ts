@@ -13,6 +13,7 @@ import { type Runtime, sleep } from '../../lib/runtime.ts'
 import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
 import { quorumRows, quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows } from '../../lib/stores/redis.ts'
+import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { MAX_LATE_MS, type Row, type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
 import { sqliteRows } from '../../lib/stores/sqlite.ts'
 import { type Server, startPostgres, startRedis } from '../../scripts/servers.ts'
@@ -364,6 +365,12 @@ describe('members that fail', () => {
     backAtMs = world.now + 300
     // Another store begins with a read, whose failure leaves nothing in doubt.
     expect(await world.run(store().execute({ ...lock, type: 'lock.release' }))).toMatchObject({ outcome: 'released' })
+  })
+
+  test('a member that is used as a store by itself says that it may be one, and not that Alonce is too old', async () => {
+    const members = three()
+    await withLock({ store: quorumStore(members), key: 'k' }, () => undefined)
+    await expect(rowStore(members[0] as Rows).read(lockKey('k'))).rejects.toThrow('a member of a quorum')
   })
 
   test('a table that another store writes to is refused, not misread', async () => {

@@ -31,14 +31,19 @@ export function recordOf(row: Row | undefined, key: RecordKey): AlonceRecord | u
     return { ...record, version: row.version }
   } catch (cause) {
     if (isAlonceError(cause)) throw cause
-    throw new AlonceError('RECORD_UNREADABLE', `The row of ${key} holds no record of Alonce.`, { key, cause })
+    throw new AlonceError('RECORD_UNREADABLE', noRecord(key), { key, cause })
   }
 }
+
+const noRecord = (key: RecordKey): string =>
+  `The row of ${key} holds no record of Alonce. If the database is a member of a quorum, name all its members.`
 
 const otherSchema = (key: RecordKey, schema: unknown): AlonceError =>
   new AlonceError(
     'STORE_SCHEMA',
-    `The record ${key} has schema ${String(schema)}, and this version of Alonce knows ${SCHEMA}. Update Alonce here.`,
+    schema === undefined
+      ? noRecord(key)
+      : `The record ${key} has schema ${String(schema)}, and this version of Alonce knows ${SCHEMA}. Update Alonce here.`,
     { key },
   )
 
