@@ -1,5 +1,5 @@
 import { refuseUnknown, shortText } from '../check.ts'
-import { AlonceError, configInvalid } from '../errors.ts'
+import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import { exactly } from '../records/time.ts'
 import { systemDefer, systemRuntime } from '../runtime.ts'
 import { FETCH, LARGE, LOAD, rowIn, SWAP, textOf } from './redis-scripts.ts'
@@ -124,19 +124,31 @@ class RedisRows implements Rows {
     return isSame ? answer : { ...answer, applied: 'unknown' }
   }
 
-  async list({ prefix, from = '0', most }: ListRows) {
+  /** A position is a cursor and the run of the server: another run hashes the keys anew, and would skip some. */
+  async list({ prefix, from, most }: ListRows) {
+    const [cursor = '0', run = await this.#runId()] = from?.split('@') ?? []
     const start = this.#connection.keyPrefix + this.#prefix
     const pattern = (start + prefix).replace(/[\\*?[\]]/g, '\\$&')
-    const page = await this.#ask(({ send }) => send('SCAN', from, 'MATCH', `${pattern}*`, 'COUNT', String(most)))
+    const page = await this.#ask(({ send }) => send('SCAN', cursor, 'MATCH', `${pattern}*`, 'COUNT', String(most)))
+    if (from !== undefined && run !== (await this.#runId()))
+      throw new AlonceError('STORE_UNAVAILABLE', 'Redis has restarted or failed over during the list. Begin it anew.')
     const [next, found] = page as readonly [unknown, readonly unknown[]]
     const keys = [...new Set(found.map((key) => String(key).slice(start.length)))]
     const seen = await Promise.all(keys.map(async (key) => ({ key, ...(await this.load(key)) })))
     return {
       rows: seen.flatMap(({ key, row }) => (row ? [{ key, ...row }] : [])),
       scanned: most,
-      next: String(next) === '0' ? undefined : String(next),
+      next: String(next) === '0' ? undefined : `${next}@${run}`,
       now: seen[0]?.now ?? (await this.#now()),
     }
+  }
+
+  /** Empty where `INFO` is not allowed. */
+  async #runId(): Promise<string> {
+    const info = await this.#ask(({ send }) => send('INFO', 'server')).catch((error) => {
+      if (isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
+    })
+    return /run_id:(\w{8})/.exec(String(info))?.[1] ?? ''
   }
 
   /** Without a key: in a cluster, that would be another server's. */

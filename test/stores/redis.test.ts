@@ -171,6 +171,36 @@ test.skipIf(missing)('a server whose snapshot has failed replays, but tells no h
   await redis.kill()
 })
 
+// Needs Redis.
+test.skipIf(missing)('a list does not go on after a restart: it would skip records, whose fences nobody raises', async () => {
+  const redis = await startRedis()
+  onTestFinished(() => redis.stop())
+  const rows = redisRows({ client: quiet(new Redis(redis.url)) })
+  await Promise.all(Array.from({ length: 100 }, (_, key) => rows.swap(`${key}`, undefined, { ...row(1), untilMs: EVER })))
+  const pageAt = async (from?: string) => rows.list?.({ prefix: '', from, most: 10 })
+  const from = (await pageAt((await pageAt())?.next))?.next
+  await redis.kill()
+  await redis.start()
+  await expect.poll(() => rows.load('1')).toBeDefined()
+  await expect(pageAt(from)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', message: expect.stringContaining('anew') })
+})
+
+// Needs Redis.
+test.skipIf(missing)('a user without INFO still gets a whole list', async () => {
+  await admin.acl('SETUSER', 'lister', 'on', '>pw', '~*', '+@all', '-info')
+  const client = quiet(new Redis(server.url.replace('//', '//lister:pw@'), { enableReadyCheck: false }))
+  const rows = redisRows({ client, prefix: 'lister:' })
+  await Promise.all(Array.from({ length: 50 }, (_, key) => rows.swap(`${key}`, undefined, { ...row(1), untilMs: EVER })))
+  const keys = new Set<string>()
+  let from: string | undefined
+  do {
+    const page = await rows.list?.({ prefix: '', from, most: 10 })
+    for (const { key } of page?.rows ?? []) keys.add(key)
+    from = page?.next
+  } while (from)
+  expect(keys.size).toBe(50)
+})
+
 // Needs Redis. The promotion is Sentinel's first step: it tells the other replica and the old primary only later.
 test.skipIf(missing).each([
   [1, 2],
