@@ -424,6 +424,8 @@ describe('doctor finds what is wrong', () => {
     expect.soft(await wrongWith(url)).toMatchObject({ 'postgres.permissions': { found: expect.stringContaining('row level') } })
     await replica.query(`ALTER SYSTEM SET synchronous_standby_names = 'gone'`)
     await replica.query('SELECT pg_reload_conf()')
+    // One of another name is no help.
+    await expect.poll(() => wrongWith(server.url)).toMatchObject({ 'postgres.replicas': { severity: 'error' } })
     await replica.end()
     await expect.poll(() => wrongWith(url)).toMatchObject({ 'postgres.replicas': { severity: 'error' } })
   })

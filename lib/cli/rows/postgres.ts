@@ -73,7 +73,7 @@ const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_re
   current_setting('fsync') AS fsync, current_setting('synchronous_commit') AS commits,
   current_setting('transaction_read_only') AS readonly,
   (SELECT count(*) FROM pg_stat_replication WHERE sync_state IS DISTINCT FROM 'sync')::text AS followers,
-  (SELECT count(*) FROM pg_stat_replication)::text AS connected,
+  (SELECT count(*) FROM pg_stat_replication WHERE sync_state IS DISTINCT FROM 'async')::text AS connected,
   pg_has_role('pg_read_all_stats', 'USAGE')::text AS sees,
   (current_setting('synchronous_standby_names') <> '')::text AS standbys,
   (SELECT relpersistence::text FROM pg_class WHERE oid = to_regclass($1)) AS persistence,

@@ -103,7 +103,8 @@ export function statements(name: string): Statements {
     purge: `WITH gone AS (DELETE FROM ${table} WHERE key = ANY (ARRAY(
         SELECT key FROM ${table} WHERE purge_at < statement_timestamp() ORDER BY purge_at LIMIT $1::int FOR UPDATE SKIP LOCKED
       )) RETURNING 1) SELECT count(*)::text AS count, ${tag(2)} FROM gone`,
-    list: `${SELECT} r.key AS key, ${SEEN}, ${tag(4)} FROM (SELECT) AS one LEFT JOIN (
+    list: `${SELECT} r.key AS key, concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}' ELSE ${ROW} END) AS seen,
+      ${tag(4)} FROM (SELECT) AS one LEFT JOIN (
         SELECT * FROM ${table} WHERE key > $1 AND key LIKE $2 ORDER BY key LIMIT $3::int
       ) r ON true ORDER BY r.key`,
     // In a transaction of the caller's, whose number tells it from others.

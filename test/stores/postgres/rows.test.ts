@@ -430,6 +430,9 @@ else
       await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false })
       const swap = rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })
       await expect(swap).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: false })
+      await expect
+        .soft(rows.list?.({ prefix: '', from: undefined, most: 9 }))
+        .rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
       await client.end()
       await server.stop()
     })
