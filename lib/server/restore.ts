@@ -11,6 +11,8 @@ import { RecordMachine } from './state/machine.ts'
 export interface Restored {
   readonly clusterId: string
   readonly records: number
+  /** Up to when the records tell, in milliseconds since 1970: by the clock of the backup's machine, or after `recover` the cluster's. */
+  readonly asOfMs: number
   /** By how much its time is ahead of the backup's. Operations are kept longer by as much. */
   readonly leapMs: number
   /** For how long after its start the server grants nothing. */
@@ -39,5 +41,6 @@ export async function restoreBackup(path: string, settings: ServerSettings): Pro
     founding,
   })
   await close()
-  return { clusterId: node.group.clusterId, records: machine.size, leapMs, quietMs: machine.grantsFromMs - startMs }
+  const quietMs = machine.grantsFromMs - startMs
+  return { clusterId: node.group.clusterId, records: machine.size, asOfMs: timeMs - aheadMs, leapMs, quietMs }
 }

@@ -137,6 +137,8 @@ test('a cluster whose first clock was ahead is restored at no earlier time than 
   const toldMs = store.now().earliest
   expect(toldMs).toBeGreaterThan(Date.now())
   await killed(running)
-  const { leapMs } = JSON.parse((await alonce(['restore', file, '--data', data, '--json'])).out)
+  const { leapMs, asOfMs } = JSON.parse((await alonce(['restore', file, '--data', data, '--json'])).out)
+  // By the machine's clock, not by the cluster's, which is an hour ahead.
+  expect(Math.abs(asOfMs - Date.now())).toBeLessThan(1_800_000)
   expect((await checkBackup(file)).timeMs + leapMs).toBeGreaterThanOrEqual(toldMs)
 })

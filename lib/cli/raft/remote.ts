@@ -99,7 +99,8 @@ export function fileError(file: string, cause: unknown): unknown {
   const { code, syscall } = cause as NodeJS.ErrnoException
   if (code === 'ECONNRESET')
     return new AlonceError('STORE_UNAVAILABLE', `The backup broke off, and ${file} is as it was. Try again.`, { cause })
-  return syscall === undefined
-    ? cause
-    : new UsageError(`Can't ${syscall} ${file} (${code}). Check its folder, its permissions and the room.`)
+  if (syscall === undefined) return cause
+  const message = `Can't ${syscall} ${file} (${code}). Check its folder, its permissions and the room.`
+  const isOfDisk = ['ENOSPC', 'EDQUOT', 'EIO'].includes(code ?? '')
+  return isOfDisk ? new AlonceError('STORE_UNAVAILABLE', message, { cause }) : new UsageError(message)
 }
