@@ -144,9 +144,11 @@ export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
         return []
       }
       // Only the items that are there: a client's array may have millions of holes.
-      for (const [at, item] of Object.entries(list).filter(([name]) => /^\d+$/.test(name))) {
-        copy[Number(at)] = copies.get(item) ?? item
-        if (readable(() => isPromise(item))) waits.push(settle(Number(at), item).catch((error) => [error]))
+      const places = Object.keys(list).filter((name) => /^\d+$/.test(name))
+      for (const at of places.map(Number)) {
+        const item = readable(() => list[at])
+        copy[at] = copies.get(item) ?? item
+        if (readable(() => isPromise(item))) waits.push(settle(at, item).catch((error) => [error]))
       }
     }
     return copies.get(value) ?? value

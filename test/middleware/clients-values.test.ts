@@ -189,3 +189,9 @@ test('as keys.md warns, withIdempotency gives a fingerprint no arguments', async
   await withIdempotency({ ...common(), operation: 'pay', fingerprint, context }, book)
   expect(fingerprint.mock.calls).toEqual([[]])
 })
+
+test('a member of a list that throws when it is read fails no call: the function has run', async () => {
+  const unreadable = { enumerable: true, get: () => expect.unreachable() }
+  const [paid] = await withLock(common(), () => Object.defineProperty([book()], 'cursor', unreadable))
+  expect(paid).toBe('booked')
+})

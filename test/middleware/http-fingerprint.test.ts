@@ -1,6 +1,6 @@
 import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { onceKey } from '../../lib/idempotency/key.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { httpEvent, restEvent } from '../scenarios/http/entrances.ts'
@@ -171,4 +171,13 @@ test('I43 a target without a host is another request: a router may take its firs
     Object.defineProperty(new Request(url, { method: 'POST', headers: { 'idempotency-key': 'k1' } }), 'url', { value: url })
   await pay(to('http://shop/large/pay'))
   expect((await pay(to('http:///large/pay'))).status).toBe(422)
+})
+
+test('a query that can’t be decoded is compared as it is: Node would throw and catch for each of its parts', async () => {
+  using decoded = vi.spyOn(URLSearchParams.prototype, Symbol.iterator)
+  const pay = fetchIdempotency(() => new Response(), options())
+  const statusOf = async (query: string) =>
+    (await pay(new Request(`https://shop/?${query}`, { method: 'POST', headers: { 'idempotency-key': 'k1' } }))).status
+  expect([await statusOf('to=%ff'), await statusOf('to=%ff'), await statusOf('to=%fe')]).toEqual([200, 200, 422])
+  expect(decoded).not.toHaveBeenCalled()
 })

@@ -1,3 +1,4 @@
+import { readable } from '../../check.ts'
 import { AlonceError } from '../../errors.ts'
 import { isNoId } from '../../idempotency/key.ts'
 import type { Payload } from '../../idempotency/options.ts'
@@ -40,6 +41,8 @@ const PLAIN_PARAMETER = /^[\w.-]+=[\w.,:~-]*$/
 export function parsedQuery(text: string): HttpRequest['query'] {
   const sent = text.slice(1).split('&', MAX_PARAMETERS + 1)
   if (sent.length > MAX_PARAMETERS) return 'too-long'
+  // Node would throw and catch for each part, and a burst of such queries would block the process.
+  if (text.includes('%') && readable(() => decodeURIComponent(text)) === undefined) return [['', text]]
   const pairs = [...new URLSearchParams(text)]
   return pairs.length === 0 || sent.every((one) => PLAIN_PARAMETER.test(one)) ? pairs : [...pairs, ['', text]]
 }
