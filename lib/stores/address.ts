@@ -190,9 +190,13 @@ function valuesOf(parameters: URLSearchParams): Parts['own'] {
 function serverName(url: string): string {
   const [, scheme, server = '', database = ''] = /^([a-z]+):\/\/(?:[^/]*@)?([^/?]*)(\/[^?]*)?/i.exec(url) ?? []
   if (server === '' && url.includes('@/')) throw invalid('has no server after its "@". Beside "?host=", write "@localhost/".')
-  // A client would put the whole URL into its error. Several hosts are no URL, but clients of PostgreSQL take them.
-  if (scheme === undefined || !URL.canParse(scheme.startsWith('redis') ? url : url.replace(/,[^/?]*/, '')))
-    throw invalid(`is no URL of a server, or ${UNESCAPED}`)
+  // `postgres` takes the next host for each new connection: independent servers would each have their own records.
+  if (scheme?.startsWith('postgres') && /,|%2c/i.test(server))
+    throw invalid(
+      'has several hosts. Name one that leads to the primary. Independent servers need a URL each, and "quorum:" in front.',
+    )
+  // A client would put the whole URL into its error.
+  if (scheme === undefined || !URL.canParse(url)) throw invalid(`is no URL of a server, or ${UNESCAPED}`)
   return `${scheme}://${server}${database}`
 }
 

@@ -49,12 +49,10 @@ export async function openDatabase(address: DatabaseAddress, options: RowStoreOp
   if (kind === 'postgres') {
     const { postgresRows } = await import('./postgres/store.ts')
     const { url, table } = address
-    // To `pg`, several hosts are one that never answers.
-    const hasSeveralHosts = /^\w+:\/\/[^/,]*,/.test(name)
     const connect = async () =>
-      (hasSeveralHosts ? undefined : await withPg(url, requestTimeoutMs)) ??
+      (await withPg(url, requestTimeoutMs)) ??
       (await withPostgres(url, requestTimeoutMs)) ??
-      notInstalled('PostgreSQL', hasSeveralHosts ? 'postgres' : 'pg (or postgres)')
+      notInstalled('PostgreSQL', 'pg (or postgres)')
     const connected = await connect()
     const rows = postgresRows({ client: connected.client, table })
     return { kind, name, table, connect, rows, store: rowStore(rows, options), ...connected }

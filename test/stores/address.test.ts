@@ -19,7 +19,7 @@ test.each([
     },
   ],
   ['postgres:///shop?host=/var/run/postgresql', { kind: 'postgres', url: 'postgres:///shop?host=/var/run/postgresql' }],
-  ['postgres://a:1,b:2/shop', { kind: 'postgres', name: 'postgres://a:1,b:2/shop' }],
+  ['postgres://ann:a,b@db/shop', { kind: 'postgres', name: 'postgres://db/shop' }],
   [
     'redis://:pw@cache:6379/2?prefix=shop:',
     { kind: 'redis', url: 'redis://:pw@cache:6379/2', prefix: 'shop:', name: 'redis://cache:6379/2' },
@@ -57,6 +57,9 @@ describe('refuses', () => {
     ['sqlite::memory:', 'must name a file'],
     ['sqlite://alonce.db', 'must name a file'],
     ['sqlite:./alonce.db?mode=ro', 'unknown parameter "mode". It takes none.'],
+    ['postgres://a:1,b:2/shop', 'several hosts'],
+    ['postgres://a,b/shop', 'several hosts'],
+    ['postgres://a%2Cb/shop', 'several hosts'],
     ['postgres://db/shop?tabel=locks', 'unknown parameter "tabel". It takes table'],
     ['postgres://ann:pw@/shop?host=/cloudsql/p:r:i', 'write "@localhost/"'],
     ['redis://cache?table=locks', 'unknown parameter "table". It takes prefix.'],

@@ -60,13 +60,6 @@ describe('each URL loads its store and one client, and nothing of the others', (
     expect(loaded.filter((name) => [...STORES, ...CLIENTS].includes(name))).toEqual(expected)
   })
 
-  const twoHosts = (): string => postgres().replace(/127\.0\.0\.1:\d+/, '$&,$&')
-
-  test.skipIf(missing)('several hosts need "postgres": to "pg" they would be an outage for good', async () => {
-    expect((await program(twoHosts())).loaded.filter((name) => CLIENTS.includes(name))).toEqual(['postgres'])
-    await expect(program(twoHosts(), 'postgres')).rejects.toThrow('npm install postgres')
-  })
-
   test.skipIf(missing).each([
     ['pg', postgres, [], 'stores/postgres'],
     ['postgres', postgres, ['pg'], 'stores/postgres'],
