@@ -214,7 +214,7 @@ export const looksAsync = (fn: object): boolean => Reflect.get(fn, Symbol.toStri
 
 /** The response of `node:http` in Koa's context (`res`) or Fastify's reply (`raw`). GraphQL Yoga's context has `request` and `res` too. */
 const heldBy = (arg: unknown, name: 'res' | 'raw'): unknown =>
-  isObject(arg) && (name === 'res' ? 'originalUrl' : 'request') in arg && arg[name]
+  isObject(arg) && 'request' in arg && (name === 'raw' || 'originalUrl' in arg) && arg[name]
 
 /** Fastify waits for the reply of a handler that returns nothing, but answers 200 when a wrapper's promise resolves without one. */
 export function refuseLateReply(fn: { readonly length: number }, [, reply]: readonly unknown[]): void {

@@ -198,7 +198,7 @@ describe('makeIdempotent and the frameworks that hold the response of node:http'
   const response = new ServerResponse(request)
   const koa = { request: { res: response }, res: response, originalUrl: '/' }
   const fastify = { request: { raw: request }, raw: response }
-  const express = Object.assign(request, { res: response })
+  const express = Object.assign(request, { res: response, originalUrl: '/' })
   const call = (handler: (...args: object[]) => unknown, args: object[]) =>
     makeIdempotent(handler, { ...options(), key: (..._args: object[]) => 'p1' })(...args)
 
