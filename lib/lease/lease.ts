@@ -47,7 +47,7 @@ export interface Grant {
   readonly answeredAt: ClockReading
 }
 
-/** Trust ends this much before the lease: a twentieth of it, and a second at most. So the signal comes first, however late a timer fires. */
+/** Trust ends this much before the lease: a twentieth of it, and a second at most. So the signal comes first, unless its timer is later than that. */
 export const marginMs = (leaseMs: number): number => Math.min(1000, leaseMs / 20)
 /** A suspended machine stops its timers, and nothing tells that it has woken. */
 const lookEveryMs = (leaseMs: number): number => Math.max(1000, leaseMs / 60)

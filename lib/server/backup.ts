@@ -16,6 +16,8 @@ export interface BackupHead {
   readonly timeMs: number
   /** By how much the cluster's time was ahead of its machine's clock. `recover` can't know it. */
   readonly aheadMs?: number
+  /** When it was made, by its machine's clock. `recover` can't know that either. */
+  readonly wallMs?: number
   /** Of the rules that have written the records. */
   readonly version: number
   readonly records: number
@@ -46,8 +48,9 @@ function pointInTime({ node, machine }: Member): Promise<{ head: BackupHead; pie
   return new Promise((resolve, reject) =>
     node.read((read) => {
       if (read.outcome !== 'ready') return reject(failureError('The server', { outcome: 'not-leader' }, false))
-      const aheadMs = Math.max(0, Math.ceil((read.time?.latest ?? machine.timeMs) - systemClock.wall()))
-      const head = { clusterId: node.group.clusterId, index: read.index, timeMs: machine.timeMs, aheadMs }
+      const wallMs = systemClock.wall()
+      const aheadMs = Math.max(0, Math.ceil((read.time?.latest ?? machine.timeMs) - wallMs))
+      const head = { clusterId: node.group.clusterId, index: read.index, timeMs: machine.timeMs, aheadMs, wallMs }
       resolve({ head: { ...head, version: node.version, records: machine.size }, pieces: machine.snapshot() })
     }),
   )

@@ -11,8 +11,8 @@ import { RecordMachine } from './state/machine.ts'
 export interface Restored {
   readonly clusterId: string
   readonly records: number
-  /** Up to when the records tell, in milliseconds since 1970: by the clock of the backup's machine, or after `recover` the cluster's. */
-  readonly asOfMs: number
+  /** When the backup was made, in milliseconds since 1970 by its machine's clock. `recover` does not know: the cluster's time is another. */
+  readonly asOfMs: number | undefined
   /** By how much its time is ahead of the backup's. Operations are kept longer by as much. */
   readonly leapMs: number
   /** For how long after its start the server grants nothing. */
@@ -24,7 +24,7 @@ const LEAP = 2 ** 32
 
 /** Founds a new cluster in an empty folder, with the records of a backup. @throws AlonceError */
 export async function restoreBackup(path: string, settings: ServerSettings): Promise<Restored> {
-  const { index, timeMs, aheadMs = 0, version, clusterId: restoredFrom } = await checkBackup(path)
+  const { index, timeMs, aheadMs = 0, wallMs: asOfMs, version, clusterId: restoredFrom } = await checkBackup(path)
   if (version > nodeSettings({}).version)
     throw new AlonceError('STORE_SCHEMA', `${path} was written by a newer release. Restore it with that one.`)
   const machine = new RecordMachine()
@@ -42,5 +42,5 @@ export async function restoreBackup(path: string, settings: ServerSettings): Pro
   })
   await close()
   const quietMs = machine.grantsFromMs - startMs
-  return { clusterId: node.group.clusterId, records: machine.size, asOfMs: timeMs - aheadMs, leapMs, quietMs }
+  return { clusterId: node.group.clusterId, records: machine.size, asOfMs, leapMs, quietMs }
 }

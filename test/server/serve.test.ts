@@ -132,13 +132,32 @@ test('a cluster whose first clock was ahead is restored at no earlier time than 
   await killed(first.running)
   const { running, url, store } = await serving(old)
   await pay(store, 'second', 'p2')
+  const beforeMs = Date.now()
   await alonce(['backup', file, '--store', url])
+  const afterMs = Date.now()
   await pay(store, 'third', 'p3')
   const toldMs = store.now().earliest
   expect(toldMs).toBeGreaterThan(Date.now())
   await killed(running)
   const { leapMs, asOfMs } = JSON.parse((await alonce(['restore', file, '--data', data, '--json'])).out)
   // By the machine's clock, not by the cluster's, which is an hour ahead.
-  expect(Math.abs(asOfMs - Date.now())).toBeLessThan(1_800_000)
+  expect(asOfMs).toSatisfy((ms) => ms >= beforeMs && ms <= afterMs)
   expect((await checkBackup(file)).timeMs + leapMs).toBeGreaterThanOrEqual(toldMs)
+})
+
+test('restore tells a backup’s time though the cluster’s is behind, and recover tells none: it knows only the cluster’s', async () => {
+  const old = { data: newFolder(), listen: `127.0.0.1:${await freePort()}` }
+  const file = join(newFolder(), 'backup')
+  const anHourAgo = '--import "data:text/javascript,const { now } = Date; Date.now = () => now() - 3600000"'
+  const first = await serving(old, { NODE_OPTIONS: anHourAgo })
+  await pay(first.store, 'first')
+  await killed(first.running)
+  const { running, url } = await serving(old)
+  const beforeMs = Date.now()
+  await alonce(['backup', file, '--store', url])
+  await killed(running)
+  const { out } = await alonce(['restore', file, '--data', newFolder()])
+  expect.soft(Date.parse(/as of (\S+Z)/.exec(out)?.[1] ?? '')).toBeGreaterThanOrEqual(beforeMs)
+  const recovered = await alonce(['recover', '--accept-loss', '--data', old.data])
+  expect(recovered).toMatchObject({ status: 0, out: expect.not.stringContaining('as of') })
 })

@@ -88,9 +88,10 @@ export async function recover(session: Session, options: ServeOptions): Promise<
 }
 
 function founded(session: Session, restored: Restored, settings: ServerSettings): number {
+  const asOf = restored.asOfMs ? ` They are as of ${new Date(restored.asOfMs).toISOString()}, by the server's clock.` : ''
   session.print(
     { ...restored, data: settings.data },
-    `Restored ${restored.records} records as the new cluster ${restored.clusterId.slice(0, 8)}, and raised all fences. They are as of ${new Date(restored.asOfMs).toISOString()}. Operations that they lack can run again.
+    `Restored ${restored.records} records as the new cluster ${restored.clusterId.slice(0, 8)}, and raised all fences.${asOf} Operations that they lack can run again.
 If an old member still runs, stop it for good, and wait for the longest lease. Wait as long if this machine's clock may be behind the old cluster's time, which can be ahead of a right clock. Then, with your usual options: alonce serve --data ${settings.data}
 It grants nothing for its first ${durationText(restored.quietMs)}, because earlier holders may still be at work.
 `,
