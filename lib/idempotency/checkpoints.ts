@@ -20,7 +20,7 @@ const MAX_CHECKPOINT_BYTES = 262_144
 
 /** The checkpoints, by owner and name, whose functions the calling code runs in. */
 const surrounding = /* @__PURE__ */ new AsyncLocalStorage<readonly string[]>()
-/** So many are never within each other: where a step starts the next job, they are those of earlier ones. */
+/** So many are hardly ever within each other: where a step starts the next job, they are those of earlier ones. */
 const MAX_SURROUNDING = 256
 
 /** The recovery points of one attempt: its own, and those that earlier attempts have left. */

@@ -163,8 +163,11 @@ export class FileRows implements Rows {
     const waits = this.#vainWaits < MAX_VAIN_WAITS
     try {
       if (!waits || !this.#statements) this.#database.exec(`PRAGMA busy_timeout = ${waits ? BUSY_MS : 0}`)
+      const isFirst = !this.#statements
       this.#statements ??= prepared(this.#database)
       if (begin !== 'BEGIN') this.#rewriteLog()
+      // A replay acknowledges what it has read. But a full disk must not keep it from that.
+      else if (isFirst) readable(() => this.#rewriteLog())
       this.#database.exec(begin)
       if (begin !== 'BEGIN') [this.#vainWaits, this.#dataVersion] = [0, undefined]
       try {

@@ -249,11 +249,14 @@ test('I33 a read-only file is no outage, also if the log has what another has wr
   for (const each of [store, writer]) each.close()
 })
 
-test('what another process has left in the log is written anew before the first write: its fsync may have failed', async () => {
-  const [path, copy] = [join(folder, 'left.db'), join(folder, 'left-copy.db')]
+test.each<[string, (rows: ReturnType<typeof sqliteRows>) => Promise<unknown>]>([
+  ['write: its fsync may have failed', (rows) => rows.swap('b', undefined, { ...row(1), untilMs: EVER })],
+  ['read: it may have been killed before its fsync, and a replay acknowledges', (rows) => rows.load('a')],
+])('what another process has left in the log is written anew before the first %s', async (what, first) => {
+  const [path, copy] = [join(folder, `left-${what.length}.db`), join(folder, `left-${what.length}-copy.db`)]
   const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
   await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
-  await later.swap('b', undefined, { ...row(1), untilMs: EVER })
+  await first(later)
   copyFileSync(path, copy)
   const withoutLog = sqliteRows({ path: copy })
   expect((await withoutLog.load('a')).row).toEqual(row(1))
