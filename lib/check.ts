@@ -144,9 +144,8 @@ export function listsWith(value: unknown, test: (item: unknown) => boolean): Set
       if (Array.isArray(item) && !holders.get(item)?.push(list)) holders.set(item, [list])
       if (test(item)) found.add(list)
     }
-    const items = list.length > 1e3 ? Object.values(list) : list
-    // This way leaves out the holes.
-    items.forEach((item) => void readable(() => look(item)))
+    // Without its holes, and not by its own `forEach`, which may be a client's member. One that can't be read hides no other.
+    readable(() => [].forEach.call(list.length > 1e3 ? Object.values(list) : list, (item) => readable(() => look(item))))
   }
   for (const list of found) for (const holder of holders.get(list) ?? []) found.add(holder)
   return found

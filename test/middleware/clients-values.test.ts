@@ -195,3 +195,8 @@ test('a member of a list that throws when it is read fails no call: the function
   const [paid] = await withLock(common(), () => Object.defineProperty([book()], 'cursor', unreadable))
   expect(paid).toBe('booked')
 })
+
+test('a client’s list with a member "forEach" hides no promise beside it', async () => {
+  const [paid] = await withLock(common(), () => [book(), Object.assign(['a'], { forEach: '1' })])
+  expect(paid).toBe('booked')
+})
