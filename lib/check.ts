@@ -140,12 +140,19 @@ export function listsWith(value: unknown, test: (item: unknown) => boolean): Set
   if (!Array.isArray(value)) return found
   const holders = new Map<unknown[], unknown[][]>([[value, []]])
   for (const [list] of holders) {
-    const look = (item: unknown): void => {
-      if (Array.isArray(item) && !holders.get(item)?.push(list)) holders.set(item, [list])
-      if (test(item)) found.add(list)
-    }
-    // Without its holes, and not by its own `forEach`, which may be a client's member. One that can't be read hides no other.
-    readable(() => [].forEach.call(list.length > 1e3 ? Object.values(list) : list, (item) => readable(() => look(item))))
+    // An item that can't be read hides no other.
+    const look = (at: number | string): void =>
+      readable(() => {
+        const item = list[+at]
+        if (Array.isArray(item) && !holders.get(item)?.push(list)) holders.set(item, [list])
+        if (test(item)) found.add(list)
+      })
+    // From its first hole on, by the names of its items. Never by its own methods, which may be a client's members.
+    readable(() => {
+      let at = 0
+      while (at < list.length && at in list) look(at++)
+      if (at < list.length) Object.keys(list).slice(at).forEach(look)
+    })
   }
   for (const list of found) for (const holder of holders.get(list) ?? []) found.add(holder)
   return found

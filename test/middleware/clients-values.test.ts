@@ -100,7 +100,7 @@ test.each<[string, string, (order: Order) => Promise<unknown>, string]>([
     async (order) => {
       const options = common()
       const rival = await acquireLock(options)
-      return await makeLocked(book, { ...options, onHeld: 'skip' })(order).finally(() => rival.release())
+      return await makeLocked(book, { ...options, onHeld: 'skip', waitMs: 0 })(order).finally(() => rival.release())
     },
     'LOCK_HELD',
   ],
@@ -199,4 +199,10 @@ test('a member of a list that throws when it is read fails no call: the function
 test('a client’s list with a member "forEach" hides no promise beside it', async () => {
   const [paid] = await withLock(common(), () => [book(), Object.assign(['a'], { forEach: '1' })])
   expect(paid).toBe('booked')
+})
+
+test.each([2, 2000])('nor does an item that throws when it is read, in a list of %i', async (length) => {
+  const unreadable = { enumerable: true, get: () => expect.unreachable() }
+  const list = () => Object.defineProperty(Array.from({ length }, book), 0, unreadable)
+  expect((await withLock(common(), list)).at(-1)).toBe('booked')
 })
