@@ -67,7 +67,7 @@ export function storedError(error: unknown, maxBytes: number): StoredResult {
   const essentials = { name: text(name).slice(0, 256), message: text(message).slice(0, chars) }
   const bare = { ...fields, headers: undefined }
   const forms = [fields, bare, { ...bare, message: essentials.message.slice(0, chars / 6) }].map((more) =>
-    readable(() => JSON.stringify({ ...essentials, ...more })),
+    readable(() => JSON.stringify({ ...essentials, ...more }, countingHoles())),
   )
   const body = forms.find((form) => form && form.length <= 2 * chars) ?? JSON.stringify(essentials)
   return { form: 'error', codec: jsonCodec.id, body: Buffer.from(body, 'utf8') }

@@ -5,6 +5,7 @@ import { computed, isFetchMessage, objectOf, refuseUnknown, synchronous } from '
 import { AlonceError, configInvalid, type ErrorCode, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise, unrejected } from '../events.ts'
 import type { LegacyOutcome, LegacyRecords } from '../idempotency/legacy-records.ts'
+import { countingHoles } from '../idempotency/result-encoding.ts'
 import type { SendOptions } from '../records/command.ts'
 import { Call } from '../stores/call.ts'
 import { TableClock } from '../stores/dynamodb/clock.ts'
@@ -334,6 +335,8 @@ const spellings = (payload: unknown, hashFunction: string): ReadonlySet<string> 
 function hashed(payload: unknown, hashFunction: string, replacer?: (name: string, value: unknown) => unknown): string {
   try {
     if (isPromise(payload)) throw new TypeError('a promise: it must be there at once')
+    // Only to count: the order's walk would go through all holes.
+    JSON.stringify(payload, countingHoles())
     return hash(hashFunction, JSON.stringify(inTheirOrder(payload), replacer), 'base64')
   } catch (cause) {
     const message =

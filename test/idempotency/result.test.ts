@@ -110,6 +110,14 @@ test('an error keeps its status, however much of its message JSON has to escape'
   expect(await recall(stored, jsonCodec, 'k')).toHaveProperty('error.status', 402)
 })
 
+test('the holes of a client’s list in an error’s headers are not walked to their end', async () => {
+  const last = vi.fn(() => 'x')
+  const echo = Object.defineProperty([], 200_000, { get: last, enumerable: true })
+  const stored = storedError(Object.assign(new Error('declined'), { status: 402, headers: { echo } }), 1e6)
+  expect(last).not.toHaveBeenCalled()
+  expect(await recall(stored, jsonCodec, 'k')).toHaveProperty('error.status', 402)
+})
+
 test('an error that contains itself is stored like any other', async () => {
   const error = new AggregateError([], 'declined')
   error.errors.push(error)

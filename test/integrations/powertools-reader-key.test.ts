@@ -105,3 +105,9 @@ describe('where nothing was selected', () => {
     )
   })
 })
+
+test('a payload with a client’s holes is refused before it is walked, which would end other calls’ leases', () => {
+  const withHoles = (count: number) => ({ items: Object.assign([], { [count]: 'x' }) })
+  expect(() => ours(withHoles(200_000))).toThrow(expect.objectContaining({ code: 'KEY_INVALID' }))
+  expect(ours(withHoles(2))).toBe(ours({ items: [null, null, 'x'] }))
+})
