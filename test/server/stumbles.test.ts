@@ -88,7 +88,7 @@ test('nor a file that it can neither read nor close, as on a dead network mount'
   )
   const store = `raft://${(await embedded()).address}`
   const { status, err } = await alonce(['backup', file, '--store', store], { NODE_OPTIONS: `--require ${deadMount}` })
-  expect({ status, err }).toEqual({ status: 2, err: expect.stringContaining('EIO') })
+  expect({ status, err }).toEqual({ status: 1, err: expect.stringContaining('EIO') })
   expect(readFileSync(file, 'utf8')).toBe('the last good one')
 })
 
