@@ -65,6 +65,12 @@ test('a backup goes on if another one has just taken the good one aside', async 
   expect([status, aside.equals(good), readdirSync(folder).sort()]).toEqual([0, true, ['latest', 'latest.aside']])
 })
 
+test('a backup that is stopped leaves the good one, and its own records beside it, as the page on erasing says', async () => {
+  const { good, folder } = await backUpOverForeign(`files.rename = () => new Promise(() => process.kill(process.pid, 'SIGKILL'))`)
+  expect(readdirSync(folder).sort()).toEqual(['latest', expect.stringMatching(/\.partial$/)])
+  expect(readFileSync(join(folder, 'latest')).equals(good)).toBe(true)
+})
+
 test('a backup does not replace a symbolic link, whose target would stay old', async () => {
   const file = join(newFolder(), 'latest')
   symlinkSync('elsewhere', file)

@@ -17,6 +17,7 @@ import {
   withLock,
 } from '../../../lib/index.ts'
 import { fetchIdempotency } from '../../../lib/middleware/http/index.ts'
+import { systemRuntime } from '../../../lib/runtime.ts'
 import { memoryStore } from '../../../lib/stores/memory.ts'
 import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { PATIENT } from '../../support/patience.ts'
@@ -648,6 +649,22 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     const again = await acquireLock({ store, key })
     await expect(again.guard({ within: database.client })).rejects.toMatchObject({ option: 'within' })
     await again.release()
+  })
+
+  test('L26 guard: nor by a holder that has seen its lease end first, and hears of that', async () => {
+    const p = payment()
+    let frozenMs = 0
+    const clock = { wall: () => Date.now() + frozenMs, monotonic: () => performance.now() + frozenMs }
+    const own = postgresStore({ client: database.client, table, runtime: { ...systemRuntime, clock }, ...PATIENT })
+    const lock = await acquireLock({ store: own, key: p.key, onEvent: () => undefined })
+    frozenMs = 3_600_000
+    expect(() => lock.assertHeld()).toThrow()
+    await store.execute({ type: 'lock.break', key: `lock/${p.key}` as never, owner: 'operator', fence: lock.fence })
+    const told: unknown[] = []
+    await database
+      .begin((transaction) => p.pay(transaction).then(() => lock.guard(transaction).catch((error) => told.push(error))))
+      .catch(() => undefined)
+    expect([told, await p.paid()]).toMatchObject([[{ code: 'LEASE_EXPIRED' }], 0])
   })
 })
 
