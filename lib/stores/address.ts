@@ -191,7 +191,8 @@ function serverName(url: string): string {
   const [, scheme, server = '', database = ''] = /^([a-z]+):\/\/(?:[^/]*@)?([^/?]*)(\/[^?]*)?/i.exec(url) ?? []
   if (server === '' && url.includes('@/')) throw invalid('has no server after its "@". Beside "?host=", write "@localhost/".')
   // `postgres` takes the next host for each new connection: independent servers would each have their own records.
-  if (scheme?.startsWith('postgres') && /,|%2c/i.test(server))
+  const hosts = [server, ...new URLSearchParams(url.split(/\?(.*)/s)[1]).getAll('host')]
+  if (scheme?.startsWith('postgres') && hosts.some((host) => /,|%2c/i.test(host)))
     throw invalid(
       'has several hosts. Name one that leads to the primary. Independent servers need a URL each, and "quorum:" in front.',
     )

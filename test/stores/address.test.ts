@@ -60,6 +60,8 @@ describe('refuses', () => {
     ['postgres://a:1,b:2/shop', 'several hosts'],
     ['postgres://a,b/shop', 'several hosts'],
     ['postgres://a%2Cb/shop', 'several hosts'],
+    ['postgres:///shop?host=a:1,b:2', 'several hosts'],
+    ['postgres://ann@localhost/shop?port=1,2&host=a%2Cb', 'several hosts'],
     ['postgres://db/shop?tabel=locks', 'unknown parameter "tabel". It takes table'],
     ['postgres://ann:pw@/shop?host=/cloudsql/p:r:i', 'write "@localhost/"'],
     ['redis://cache?table=locks', 'unknown parameter "table". It takes prefix.'],

@@ -80,6 +80,17 @@ test.each([
   await expect(program(url, ...hidden)).rejects.toMatchObject({ stderr: expect.stringContaining(advice) })
 })
 
+test('several hosts in PGHOST are refused too: "postgres" would take the next for each new connection', async () => {
+  vi.stubEnv('PGHOST', 'a,b')
+  onTestFinished(() => void vi.unstubAllEnvs())
+  await expect(withPostgres('postgres:///shop', 1000)).rejects.toMatchObject({
+    code: 'CONFIG_INVALID',
+    message: expect.stringContaining('PGHOST'),
+  })
+  // A host in the URL goes first.
+  await (await withPostgres('postgres://db/shop', 1000))?.close()
+})
+
 test.skipIf(missing).each([
   ['ioredis', withIoredis],
   ['redis', withNodeRedis],

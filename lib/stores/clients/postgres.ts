@@ -90,6 +90,9 @@ export async function withPostgres(url: string, timeoutMs: number): Promise<Conn
       'url',
       'would be opened with "postgres" 3, which can end the process. Update it to 4, or install "pg" beside it.',
     )
+  // It takes the next host for each new connection. Several in the URL itself do not get here.
+  if (pool.current.options.host.length > 1)
+    throw configInvalid('url', 'has no host, and PGHOST has several. Name one that leads to the primary.')
   // Its own `query_timeout` cancels. A commit that waits for a synchronous replica then counts without it, and a failover forgets it.
   const unsafe = (text: string, values: never[]): Promise<readonly unknown[]> => {
     const asked = pool.current
