@@ -16,7 +16,7 @@ export interface BackupHead {
   readonly timeMs: number
   /** By how much the cluster's time was ahead of its machine's clock. `recover` can't know it. */
   readonly aheadMs?: number
-  /** When it was made, by its machine's clock. `recover` can't know that either. */
+  /** When it was asked for, by its machine's clock. `recover` can't know that either. */
   readonly wallMs?: number
   /** Of the rules that have written the records. */
   readonly version: number
@@ -45,11 +45,12 @@ export function* backupBytes(head: BackupHead, pieces: Iterable<Uint8Array>): Ge
 }
 
 function pointInTime({ node, machine }: Member): Promise<{ head: BackupHead; pieces: Iterable<Uint8Array> }> {
+  // Before the read: a member that stands still before it serves one lacks what was acknowledged meanwhile.
+  const wallMs = systemClock.wall()
   return new Promise((resolve, reject) =>
     node.read((read) => {
       if (read.outcome !== 'ready') return reject(failureError('The server', { outcome: 'not-leader' }, false))
-      const wallMs = systemClock.wall()
-      const aheadMs = Math.max(0, Math.ceil((read.time?.latest ?? machine.timeMs) - wallMs))
+      const aheadMs = Math.max(0, Math.ceil((read.time?.latest ?? machine.timeMs) - systemClock.wall()))
       const head = { clusterId: node.group.clusterId, index: read.index, timeMs: machine.timeMs, aheadMs, wallMs }
       resolve({ head: { ...head, version: node.version, records: machine.size }, pieces: machine.snapshot() })
     }),
