@@ -136,8 +136,7 @@ export class FileRows implements Rows {
     this.#isLogRewritten = true
   }
 
-  /** SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full. */
-  #makeRoom(): void {
+  #checkpoint(): void {
     if (this.#clock.monotonic() < this.#checkpointsFromMs) return
     try {
       this.#database.exec('PRAGMA wal_checkpoint(PASSIVE)')
@@ -166,8 +165,8 @@ export class FileRows implements Rows {
       const isFirst = !this.#statements
       this.#statements ??= prepared(this.#database)
       if (begin !== 'BEGIN') this.#rewriteLog()
-      // A replay acknowledges what it has read. But a full disk must not keep it from that.
-      else if (isFirst) readable(() => this.#rewriteLog())
+      // A replay acknowledges what it has read, so that must be on the disk. A reader cuts no log: others may need its room.
+      else if (isFirst) this.#checkpoint()
       this.#database.exec(begin)
       if (begin !== 'BEGIN') [this.#vainWaits, this.#dataVersion] = [0, undefined]
       try {
@@ -181,7 +180,8 @@ export class FileRows implements Rows {
       }
     } catch (error) {
       if (isBusy(error)) this.#vainWaits = !waits && this.#haveOthersWritten() ? 0 : this.#vainWaits + 1
-      if (NO_ROOM.includes(codeOf(error))) this.#makeRoom()
+      // SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full.
+      if (NO_ROOM.includes(codeOf(error))) this.#checkpoint()
       throw failure(error, isCommitting)
     } finally {
       if (!waits) readable(() => this.#database.exec(`PRAGMA busy_timeout = ${BUSY_MS}`))

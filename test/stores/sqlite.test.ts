@@ -252,7 +252,7 @@ test('I33 a read-only file is no outage, also if the log has what another has wr
 test.each<[string, (rows: ReturnType<typeof sqliteRows>) => Promise<unknown>]>([
   ['write: its fsync may have failed', (rows) => rows.swap('b', undefined, { ...row(1), untilMs: EVER })],
   ['read: it may have been killed before its fsync, and a replay acknowledges', (rows) => rows.load('a')],
-])('what another process has left in the log is written anew before the first %s', async (what, first) => {
+])('what another process has left in the log goes into the file before the first %s', async (what, first) => {
   const [path, copy] = [join(folder, `left-${what.length}.db`), join(folder, `left-${what.length}-copy.db`)]
   const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
   await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
@@ -261,6 +261,18 @@ test.each<[string, (rows: ReturnType<typeof sqliteRows>) => Promise<unknown>]>([
   const withoutLog = sqliteRows({ path: copy })
   expect((await withoutLog.load('a')).row).toEqual(row(1))
   for (const rows of [earlier, later, withoutLog]) rows.close()
+})
+
+test('a process that only reads leaves the log its room, which a full disk would not give back; its first write cuts it', async () => {
+  const path = join(folder, 'room.db')
+  const [running, later] = [sqliteRows({ path }), sqliteRows({ path })]
+  for (let n = 0; n < 20; n++) await running.swap(`a${n}`, undefined, { ...row(1), untilMs: EVER })
+  const { size } = statSync(`${path}-wal`)
+  await later.load('a1')
+  expect(statSync(`${path}-wal`).size).toBe(size)
+  await later.swap('b', undefined, { ...row(1), untilMs: EVER })
+  expect(statSync(`${path}-wal`).size).toBeLessThan(size)
+  for (const rows of [running, later]) rows.close()
 })
 
 test('a wrong option is told at construction', () => {
