@@ -159,12 +159,12 @@ export function listsWith(value: unknown, test: (item: unknown) => boolean): Set
 }
 
 /**
- * Compilers make a plain object of an async generator. An `Observable` that is under way counts too: it tells only a subscriber of its
+ * Compilers make a plain object of a generator. An `Observable` that is under way counts too: it tells only a subscriber of its
  * failure.
  */
 const isLazy = (value: { readonly [Symbol.toStringTag]?: string; readonly subscribe?: unknown }): boolean =>
   value[Symbol.toStringTag] === 'Iterator Helper' ||
-  ('throw' in value && Symbol.asyncIterator in value) ||
+  (hasMethod(value, 'throw') && (Symbol.asyncIterator in value || Symbol.iterator in value)) ||
   ('pipe' in value && typeof value.subscribe === 'function')
 
 /** Where the result is dropped, nobody would hear that a stream was never read to its end. A response's body does not matter. */

@@ -89,7 +89,8 @@ export function comesOfAbort(thrown: unknown): boolean {
     if (isAlonceError(error) && reason in CODE) return true
     // The cause of a failed `reconcile` is the user's error.
     if ((!isAlonceError(error) || error.option === 'onCrash') && found.size < MAX_CAUSES)
-      for (const one of [cause, errors, suppressed, disposal, ofVError].flat()) found.add(one)
+      for (const field of [cause, errors, suppressed, disposal, ofVError])
+        for (const one of Array.isArray(field) ? Object.values(field) : [field]) found.add(one)
   }
   return false
 }
@@ -145,7 +146,7 @@ export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
       }
       // Only the items that are there: a client's array may have millions of holes.
       const places = Object.keys(list).filter((name) => /^\d+$/.test(name))
-      for (const at of places.map(Number)) {
+      for (const at of new Set(places.map(Number))) {
         const item = readable(() => list[at])
         copy[at] = copies.get(item) ?? item
         if (readable(() => isPromise(item))) waits.push(settle(at, item).catch((error) => [error]))

@@ -206,3 +206,26 @@ test.each([2, 2000])('nor does an item that throws when it is read, in a list of
   const list = () => Object.defineProperty(Array.from({ length }, book), 0, unreadable)
   expect((await withLock(common(), list)).at(-1)).toBe('booked')
 })
+
+test('a member "00" is no second item 0: a query would run for each wait', async () => {
+  const run = vi.fn((resolve: (value: string) => void) => resolve('booked'))
+  // biome-ignore lint/suspicious/noThenProperty: as a query of Knex
+  expect(await withLock(common(), () => Object.assign([{ then: run }], { '00': 'x' }))).toEqual(['booked'])
+  expect(run).toHaveBeenCalledOnce()
+})
+
+test('a generator that was compiled for ES5 is refused, and a client’s list with a member "throw" is none', async () => {
+  const compiled = { next: book, throw: book, return: book, [Symbol.iterator]: () => compiled }
+  await expect(withLock(common(), () => compiled)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
+  const list = Object.assign(['a'], { throw: '1' })
+  expect(await withLock(common(), () => list)).toBe(list)
+})
+
+test.each(['cause', 'errors'])('the holes of a client’s list in an error’s %s are not walked', async (field) => {
+  const has = vi.fn(Reflect.has)
+  const list = new Proxy(Object.assign([], { 200000: 'x' }), { has })
+  const error = Object.assign(new Error('invalid'), { [field]: list })
+  const options = { ...common(), key: 'k', operation: 'pay', onCrash: 'hold' } as const
+  await expect(withIdempotency(options, () => Promise.reject(error)).catch((thrown) => thrown === error)).resolves.toBe(true)
+  expect(has.mock.calls.length).toBeLessThan(100)
+})
