@@ -1,3 +1,4 @@
+import { closeSync, fsyncSync, openSync } from 'node:fs'
 import { readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { exactly } from '../records/time.ts'
@@ -136,7 +137,22 @@ export class FileRows implements Rows {
     this.#isLogRewritten = true
   }
 
-  #checkpoint(): void {
+  /**
+   * A replay acknowledges what it has read, and a writer may have been killed before its fsync. Not by a checkpoint: on a full disk that
+   * takes the room of running work. SQLite has no locks on this file, which closing it would end.
+   */
+  #syncLog(): void {
+    const { file } = this.#database.prepare('PRAGMA database_list').get() as { readonly file: string }
+    const log = openSync(`${file}-wal`, 'r+')
+    try {
+      fsyncSync(log)
+    } finally {
+      closeSync(log)
+    }
+  }
+
+  /** SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full. */
+  #makeRoom(): void {
     if (this.#clock.monotonic() < this.#checkpointsFromMs) return
     try {
       this.#database.exec('PRAGMA wal_checkpoint(PASSIVE)')
@@ -165,8 +181,7 @@ export class FileRows implements Rows {
       const isFirst = !this.#statements
       this.#statements ??= prepared(this.#database)
       if (begin !== 'BEGIN') this.#rewriteLog()
-      // A replay acknowledges what it has read, so that must be on the disk. A reader cuts no log: others may need its room.
-      else if (isFirst) this.#checkpoint()
+      else if (isFirst) readable(() => this.#syncLog())
       this.#database.exec(begin)
       if (begin !== 'BEGIN') [this.#vainWaits, this.#dataVersion] = [0, undefined]
       try {
@@ -180,8 +195,7 @@ export class FileRows implements Rows {
       }
     } catch (error) {
       if (isBusy(error)) this.#vainWaits = !waits && this.#haveOthersWritten() ? 0 : this.#vainWaits + 1
-      // SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full.
-      if (NO_ROOM.includes(codeOf(error))) this.#checkpoint()
+      if (NO_ROOM.includes(codeOf(error))) this.#makeRoom()
       throw failure(error, isCommitting)
     } finally {
       if (!waits) readable(() => this.#database.exec(`PRAGMA busy_timeout = ${BUSY_MS}`))

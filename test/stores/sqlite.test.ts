@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process'
-import { copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import fs, { copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
@@ -249,29 +250,41 @@ test('I33 a read-only file is no outage, also if the log has what another has wr
   for (const each of [store, writer]) each.close()
 })
 
-test.each<[string, (rows: ReturnType<typeof sqliteRows>) => Promise<unknown>]>([
-  ['write: its fsync may have failed', (rows) => rows.swap('b', undefined, { ...row(1), untilMs: EVER })],
-  ['read: it may have been killed before its fsync, and a replay acknowledges', (rows) => rows.load('a')],
-])('what another process has left in the log goes into the file before the first %s', async (what, first) => {
-  const [path, copy] = [join(folder, `left-${what.length}.db`), join(folder, `left-${what.length}-copy.db`)]
+test('what another process has left in the log is written anew before the first write: its fsync may have failed', async () => {
+  const [path, copy] = [join(folder, 'left.db'), join(folder, 'left-copy.db')]
   const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
   await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
-  await first(later)
+  await later.swap('b', undefined, { ...row(1), untilMs: EVER })
   copyFileSync(path, copy)
   const withoutLog = sqliteRows({ path: copy })
   expect((await withoutLog.load('a')).row).toEqual(row(1))
   for (const rows of [earlier, later, withoutLog]) rows.close()
 })
 
-test('a process that only reads leaves the log its room, which a full disk would not give back; its first write cuts it', async () => {
+test('the log is synced before the first read: its writer may have been killed before that, and a replay acknowledges', async () => {
+  const path = join(folder, 'synced.db')
+  const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
+  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
+  const synced: number[] = []
+  const fsync = vi.spyOn(fs, 'fsyncSync').mockImplementation((file) => void synced.push(fs.fstatSync(file).ino))
+  syncBuiltinESMExports()
+  for (const key of ['a', 'b']) await later.load(key)
+  fsync.mockRestore()
+  syncBuiltinESMExports()
+  expect(synced).toEqual([statSync(`${path}-wal`).ino])
+  for (const rows of [earlier, later]) rows.close()
+})
+
+test('a process that only reads neither takes room from running work nor cuts its log; its first write does', async () => {
   const path = join(folder, 'room.db')
   const [running, later] = [sqliteRows({ path }), sqliteRows({ path })]
-  for (let n = 0; n < 20; n++) await running.swap(`a${n}`, undefined, { ...row(1), untilMs: EVER })
-  const { size } = statSync(`${path}-wal`)
+  for (let n = 0; n < 20; n++) await running.swap(`a${n}`, undefined, { ...row(1), body: 'x'.repeat(5000), untilMs: EVER })
+  const sizes = () => [statSync(path).size, statSync(`${path}-wal`).size] as const
+  const before = sizes()
   await later.load('a1')
-  expect(statSync(`${path}-wal`).size).toBe(size)
+  expect(sizes()).toEqual(before)
   await later.swap('b', undefined, { ...row(1), untilMs: EVER })
-  expect(statSync(`${path}-wal`).size).toBeLessThan(size)
+  expect(sizes()[1]).toBeLessThan(before[1])
   for (const rows of [running, later]) rows.close()
 })
 
