@@ -164,7 +164,7 @@ export function listsWith(value: unknown, test: (item: unknown) => boolean): Set
  */
 const isLazy = (value: { readonly [Symbol.toStringTag]?: string; readonly subscribe?: unknown }): boolean =>
   value[Symbol.toStringTag] === 'Iterator Helper' ||
-  (hasMethod(value, 'throw') && (Symbol.asyncIterator in value || Symbol.iterator in value)) ||
+  ('throw' in value && hasMethod(value, 'next') && (Symbol.asyncIterator in value || Symbol.iterator in value)) ||
   ('pipe' in value && typeof value.subscribe === 'function')
 
 /** Where the result is dropped, nobody would hear that a stream was never read to its end. A response's body does not matter. */

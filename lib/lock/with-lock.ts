@@ -60,9 +60,8 @@ export function settingsFor<A extends readonly unknown[]>(args: readonly unknown
   if (settings.onHeld === 'reject') return settings
   // A pipe of EventBridge gives the bare list.
   const parts = args.flatMap((event) => [event, readable(() => (Object(event).Records ?? event)[0])])
-  return parts.some((part) => readable(() => BATCH_SOURCE.test(Object(part).eventSource)))
-    ? { ...settings, onHeld: 'reject' }
-    : settings
+  const sources = parts.map((part) => readable(() => Object(part).eventSource))
+  return sources.some((one) => typeof one === 'string' && BATCH_SOURCE.test(one)) ? { ...settings, onHeld: 'reject' } : settings
 }
 
 /** Takes the lock, and applies the user's choices where that can't be done. Every wrapper and middleware goes through here. */

@@ -214,11 +214,12 @@ test('a member "00" is no second item 0: a query would run for each wait', async
   expect(run).toHaveBeenCalledOnce()
 })
 
-test('a generator that was compiled for ES5 is refused, and a client’s list with a member "throw" is none', async () => {
+test('a generator that was compiled for ES5 is refused, but not whatever has a member "throw"', async () => {
   const compiled = { next: book, throw: book, return: book, [Symbol.iterator]: () => compiled }
   await expect(withLock(common(), () => compiled)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
-  const list = Object.assign(['a'], { throw: '1' })
-  expect(await withLock(common(), () => list)).toBe(list)
+  const ofResultLibrary = { throw: book, *[Symbol.iterator]() {} }
+  for (const value of [Object.assign(['a'], { throw: '1', next: '1' }), ofResultLibrary])
+    expect(await withLock(common(), () => value)).toBe(value)
 })
 
 test.each(['cause', 'errors'])('the holes of a client’s list in an error’s %s are not walked', async (field) => {
@@ -228,4 +229,10 @@ test.each(['cause', 'errors'])('the holes of a client’s list in an error’s %
   const options = { ...common(), key: 'k', operation: 'pay', onCrash: 'hold' } as const
   await expect(withIdempotency(options, () => Promise.reject(error)).catch((thrown) => thrown === error)).resolves.toBe(true)
   expect(has.mock.calls.length).toBeLessThan(100)
+})
+
+test('a client’s list in a member "eventSource" is not made a text: its holes would stop the process', async () => {
+  const eventSource = Object.assign(['x'], { join: vi.fn(() => 'x') })
+  expect(await makeLocked(book, { ...common(), onHeld: 'skip' })({ eventSource })).toBe('booked')
+  expect(eventSource.join).not.toHaveBeenCalled()
 })
