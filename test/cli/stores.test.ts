@@ -933,3 +933,12 @@ test.each(['sqlite', 'raft'] as const)(
     expect(new Set(listed).size).toBe(9)
   },
 )
+
+test('a key that ls writes with an escape is taken from --json', async () => {
+  const env = { ALONCE_URL: `sqlite:${join(folder, 'invisible.db')}` }
+  await using store = await openStore(env.ALONCE_URL)
+  await using _lock = await acquireLock({ store, key: 'a\u200db' })
+  expect((await type(env, 'ls')).out).toContain('a\\u200db')
+  const [{ key }] = JSON.parse((await type(env, 'ls', '--json')).out).records
+  expect((await type(env, 'get', key)).status).toBe(0)
+})
