@@ -146,6 +146,9 @@ export class FileRows implements Rows {
     const log = openSync(`${file}-wal`, 'r+')
     try {
       fsyncSync(log)
+    } catch (error) {
+      // Node's permissions forbid every fsync but SQLite's own.
+      if (Object(error).code === 'ERR_ACCESS_DENIED') this.#rewriteLog()
     } finally {
       closeSync(log)
     }

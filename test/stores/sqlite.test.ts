@@ -275,6 +275,20 @@ test('the log is synced before the first read: its writer may have been killed b
   for (const rows of [earlier, later]) rows.close()
 })
 
+test('under Node’s permissions, which forbid that fsync, the first read brings the log into the file', async () => {
+  const [path, copy] = [join(folder, 'permitted.db'), join(folder, 'permitted-copy.db')]
+  const earlier = sqliteRows({ path })
+  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
+  const from = import.meta.resolve('../../lib/stores/sqlite.ts')
+  const read = `const { sqliteRows } = await import('${from}'); await sqliteRows({ path: process.argv[1] }).load('a')`
+  const flags = ['--permission', '--allow-fs-read=*', '--allow-fs-write=*', '--input-type=module']
+  expect(spawnSync(process.execPath, [...flags, '-e', read, path]).status).toBe(0)
+  copyFileSync(path, copy)
+  const withoutLog = sqliteRows({ path: copy })
+  expect((await withoutLog.load('a')).row).toEqual(row(1))
+  for (const rows of [earlier, withoutLog]) rows.close()
+})
+
 test('a process that only reads neither takes room from running work nor cuts its log; its first write does', async () => {
   const path = join(folder, 'room.db')
   const [running, later] = [sqliteRows({ path }), sqliteRows({ path })]
