@@ -1,3 +1,4 @@
+import { isBoxedPrimitive } from 'node:util/types'
 import { isPlain, objectOf } from '../check.ts'
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
@@ -114,7 +115,7 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   if (Array.isArray(value) && !hasGetters(value) && !inheritsData(value)) return itemsOf(value)
   if (given instanceof Promise) given.catch(() => undefined)
   if (isPromise(value) || isPromise(given)) throw unfit('is a promise: it must be there at once')
-  if (isHollow(value) || Symbol.iterator in value || hasGetters(value) || inheritsData(value))
+  if (isHollow(value) || isBoxedPrimitive(value) || Symbol.iterator in value || hasGetters(value) || inheritsData(value))
     throw unfit(`holds a ${nameOf(value)}, which JSON does not show whole: make a plain object or array of it`)
   const names = Object.keys(value).sort()
   return objectOf(names.map((member) => [member, bare((value as { readonly [name: string]: unknown })[member])]))

@@ -45,7 +45,7 @@ export function checkCall(...args: readonly unknown[]): void {
  * A durable function of Lambda runs again from its beginning after each wait, and would be taken for a duplicate of itself. Told by
  * its context, and outside of `withDurableExecution` by its event.
  */
-function refuseDurable(args: readonly unknown[]): void {
+export function refuseDurable(args: readonly unknown[]): void {
   const isInside = args.some((arg) => hasMethod(arg, 'step') && isKnownBy(arg, 'runInChildContext'))
   if (!isInside && !isDurableInvocation(args)) return
   throw configInvalid(

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { acquireLock, makeIdempotent, makeLocked, withIdempotency, withLock } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
-import { httpIdempotency } from 'alonce/http'
+import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { expect, test, vi } from 'vitest'
 
@@ -235,4 +235,19 @@ test('a client’s list in a member "eventSource" is not made a text: its holes 
   const eventSource = Object.assign(['x'], { join: vi.fn(() => 'x') })
   expect(await makeLocked(book, { ...common(), onHeld: 'skip' })({ eventSource })).toBe('booked')
   expect(eventSource.join).not.toHaveBeenCalled()
+})
+
+test('an amount in a subclass of Number is refused as a fingerprint: its members would hide its value', async () => {
+  class Price extends Number {
+    currency = 'EUR'
+  }
+  const pay = makeIdempotent(book, { ...common(), operation: 'pay', fingerprint: (order) => order as object })
+  await expect(pay({ price: new Price(100) })).rejects.toMatchObject({ code: 'KEY_INVALID' })
+})
+
+test('I53 fetchIdempotency refuses the context of a durable function, which it would take for a duplicate after a wait', async () => {
+  const durable = { ...context, step: book, runInChildContext: book }
+  const pay = fetchIdempotency((_request, _context: object) => new Response('paid'), { store: memoryStore(), operation: 'pay' })
+  const request = new Request('http://shop/', { method: 'POST', headers: { 'idempotency-key': 'k' } })
+  await expect(pay(request, durable)).rejects.toThrow('is a durable function')
 })

@@ -3,7 +3,7 @@ import { arityOf, checkOnce, readable } from '../../check.ts'
 import { AlonceError } from '../../errors.ts'
 import { emitWarning } from '../../events.ts'
 import { leasesAround } from '../../lease/around.ts'
-import { findContext } from '../../lease/invocation.ts'
+import { findContext, refuseDurable } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
 import { type Answering, outlivingClient } from './hang-up.ts'
 import { type HttpIdempotencyOptions, type HttpSettings, httpSettings } from './options.ts'
@@ -35,6 +35,7 @@ export function fetchIdempotency<A extends unknown[]>(
   async function idempotent(this: unknown, request: Request, ...rest: A): Promise<Response> {
     const run = async (): Promise<Response> => Reflect.apply(handler, this, [request, ...rest])
     if (!settings.methods.has(request.method.toUpperCase())) return run()
+    refuseDurable(rest)
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
     if (readable(() => isTaken(request))) throw wasRead()
