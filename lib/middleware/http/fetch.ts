@@ -35,7 +35,7 @@ export function fetchIdempotency<A extends unknown[]>(
   async function idempotent(this: unknown, request: Request, ...rest: A): Promise<Response> {
     const run = async (): Promise<Response> => Reflect.apply(handler, this, [request, ...rest])
     if (!settings.methods.has(request.method.toUpperCase())) return run()
-    refuseDurable(rest)
+    refuseDurable([request, ...rest])
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
     if (readable(() => isTaken(request))) throw wasRead()
