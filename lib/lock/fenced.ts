@@ -1,3 +1,4 @@
+import { refuseUnknown } from '../check.ts'
 import { configInvalid } from '../errors.ts'
 import type { Fence } from '../records/record.ts'
 import { type GuardItem, misspeltIn, type Values } from '../stores/transaction.ts'
@@ -97,7 +98,10 @@ function enclosed(condition: string): string {
   return condition
 }
 
-function attributeOf({ attribute = 'fence' }: FencedOptions): string {
+function attributeOf(options: FencedOptions): string {
+  // `writes.map(lock.fenced)` passes an index.
+  if (typeof options !== 'number') refuseUnknown(options, 'fenced', ['attribute'])
+  const { attribute = 'fence' } = options
   if (typeof attribute === 'string' && attribute !== '' && attribute.length <= MAX_ATTRIBUTE_BYTES) return attribute
   throw configInvalid('attribute', `must be the name of an attribute, of 1 to ${MAX_ATTRIBUTE_BYTES} characters.`)
 }

@@ -79,7 +79,13 @@ describe('a fenced write', () => {
     ['a guard inside the write', { TableName, Key, guard: { ConditionCheck: {} } }, {}, 'guard'],
     ['a guard under any name', { TableName, Key, lock: { ConditionCheck: { TableName, Key } } }, {}, 'lock'],
     ['an attribute without a name', { TableName, Key }, { attribute: '' }, 'attribute'],
+    ['a misspelt option, which would fence another attribute', { TableName, Key }, { attributeName: 'f' }, 'attributeName'],
+    ['an attribute in the place of the options', { TableName, Key }, 'f', 'options'],
   ])('%s is CONFIG_INVALID', (_, write, options, option) => {
-    expect(() => fenced(write, fence, options)).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))
+    expect(() => fenced(write, fence, options as never)).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID', option }))
+  })
+
+  test('the index that map() passes is no option', () => {
+    expect(fenced({ TableName, Item: Key }, fence, 1 as never).Item).toEqual({ id: 'a1', fence: 7 })
   })
 })
