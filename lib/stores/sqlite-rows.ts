@@ -63,6 +63,7 @@ export class FileRows implements Rows {
   #statements: Statements | undefined
   #isClosed = false
   #isLogRewritten = false
+  #isLogSynced = false
   #checkpointsFromMs = Number.NEGATIVE_INFINITY
   /** Since the last write. */
   #vainWaits = 0
@@ -142,16 +143,17 @@ export class FileRows implements Rows {
    * takes the room of running work. SQLite has no locks on this file, which closing it would end.
    */
   #syncLog(): void {
+    if (this.#isLogSynced || this.#isLogRewritten) return
     const { file } = this.#database.prepare('PRAGMA database_list').get() as { readonly file: string }
-    const log = openSync(`${file}-wal`, 'r+')
     try {
-      fsyncSync(log)
+      if (file) syncFile(`${file}-wal`)
     } catch (error) {
-      // Node's permissions forbid every fsync but SQLite's own.
-      if (Object(error).code === 'ERR_ACCESS_DENIED') this.#rewriteLog()
-    } finally {
-      closeSync(log)
+      const { code } = Object(error)
+      if (MAY_PASS.includes(code)) throw error
+      // Node's permissions forbid every fsync but SQLite's own. Other errors say that there is no log, or that we may only read it.
+      if (code === 'ERR_ACCESS_DENIED') readable(() => this.#rewriteLog())
     }
+    this.#isLogSynced = true
   }
 
   /** SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full. */
@@ -181,10 +183,9 @@ export class FileRows implements Rows {
     const waits = this.#vainWaits < MAX_VAIN_WAITS
     try {
       if (!waits || !this.#statements) this.#database.exec(`PRAGMA busy_timeout = ${waits ? BUSY_MS : 0}`)
-      const isFirst = !this.#statements
       this.#statements ??= prepared(this.#database)
       if (begin !== 'BEGIN') this.#rewriteLog()
-      else if (isFirst) readable(() => this.#syncLog())
+      else this.#syncLog()
       this.#database.exec(begin)
       if (begin !== 'BEGIN') [this.#vainWaits, this.#dataVersion] = [0, undefined]
       try {
@@ -226,6 +227,17 @@ function prepared(database: SqliteDatabase): Statements {
 }
 
 const rowOf = ({ version, body, purgeAtMs }: Columns): Row => ({ version, body, purgeAtMs: purgeAtMs ?? undefined })
+
+const MAY_PASS = ['EMFILE', 'ENFILE', 'ENOMEM', 'EIO', 'ENOSPC', 'EDQUOT']
+
+function syncFile(path: string): void {
+  const file = openSync(path, 'r+')
+  try {
+    fsyncSync(file)
+  } finally {
+    closeSync(file)
+  }
+}
 
 function rollBack(database: SqliteDatabase): void {
   try {

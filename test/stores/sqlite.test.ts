@@ -275,6 +275,23 @@ test('the log is synced before the first read: its writer may have been killed b
   for (const rows of [earlier, later]) rows.close()
 })
 
+test('while no file descriptor is free for that fsync, nothing is read', async () => {
+  const path = join(folder, 'descriptors.db')
+  const earlier = sqliteRows({ path })
+  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
+  const read = `
+    const fs = await import('node:fs'), { sqliteRows } = await import('${import.meta.resolve('../../lib/stores/sqlite.ts')}')
+    const rows = sqliteRows({ path: process.argv[1] }), taken = []
+    try { for (;;) taken.push(fs.openSync('/dev/null')) } catch {}
+    for (const free of [2, 0, 1]) { // SQLite takes two
+      for (const file of taken.splice(0, free)) fs.closeSync(file)
+      fs.writeSync(1, await rows.load('a').then(({ row }) => row.version, ({ code }) => code) + ' ')
+    }`
+  const limited = ['-c', 'ulimit -n 200; exec "$@"', 'sh', process.execPath, '--input-type=module', '-e', read, path]
+  expect(spawnSync('sh', limited, { encoding: 'utf8' }).stdout).toBe('STORE_UNAVAILABLE STORE_UNAVAILABLE 1 ')
+  earlier.close()
+})
+
 test('under Node’s permissions, which forbid that fsync, the first read brings the log into the file', async () => {
   const [path, copy] = [join(folder, 'permitted.db'), join(folder, 'permitted-copy.db')]
   const earlier = sqliteRows({ path })
