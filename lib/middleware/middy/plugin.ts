@@ -173,7 +173,7 @@ function watch(request: MiddyRequest, takeTurn: () => boolean): void {
 function endingOf(request: MiddyRequest): Ending {
   const { trace } = registryOf(request)
   if (isStillRunning(request)) return { as: 'still-running' }
-  const failure = trace?.failure ?? (request.error ? { error: request.error } : undefined)
+  const failure = trace ? trace.failure : request.error ? { error: request.error } : undefined
   if (failure) return { as: 'threw', error: failure.error }
   if (trace?.handlerCalled) return { as: 'returned', value: request.response }
   // Two witnesses, because a user's own `beforeHandler` may have taken the place of ours.

@@ -51,10 +51,13 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
     expect(runs).toBe(1)
   })
 
-  test('I32 an error that is cleared before the handler is no failure of it', async () => {
+  test.each([
+    ['cleared', null],
+    ['set, and not thrown,', new Error('no cache')],
+  ])('I32 an error that is %s before the handler is no failure of it', async (_, error) => {
     const s = await open(host)
     const run = vi.fn(async () => 'paid')
-    const before = (request: object) => void Object.assign(request, { error: null })
+    const before = (request: object) => void Object.assign(request, { error })
     const handler = chain(s, { inner: { before, after: () => 'replaced' }, run })
     for (const _ of [1, 2]) expect(await s.call(handler, payment('p1'))).toBe('replaced')
     expect(run).toHaveBeenCalledOnce()
