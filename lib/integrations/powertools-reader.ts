@@ -1,4 +1,5 @@
 import { hash } from 'node:crypto'
+import { isBoxedPrimitive } from 'node:util/types'
 import { GetItemCommand } from '@aws-sdk/client-dynamodb'
 import { unmarshall } from '@aws-sdk/util-dynamodb'
 import { computed, isFetchMessage, objectOf, refuseUnknown, synchronous } from '../check.ts'
@@ -350,6 +351,7 @@ function isMissing(payload: unknown): boolean {
   return (
     typeof payload === 'object' &&
     !isPromise(payload) &&
+    !isBoxedPrimitive(payload) &&
     !('toJSON' in payload) &&
     Object.values(payload).every((part) => part === undefined || part === null)
   )

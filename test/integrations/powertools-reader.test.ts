@@ -345,6 +345,12 @@ describe('the reader’s options', () => {
     expect(send).toHaveBeenCalled()
   })
 
+  test('a boxed number, as of a library for ids, is looked for', async () => {
+    const send = vi.fn(() => Promise.reject(new Error('asked')))
+    await expect(powertoolsReader({ ...usable, client: { send } }).find([Object(7)], {})).rejects.toThrow()
+    expect(send).toHaveBeenCalled()
+  })
+
   test('a "payload" that takes an argument is refused where there is none: no old record would be found', async () => {
     const reader = powertoolsReader({ ...usable, payload: (event?: { id: string }) => event?.id })
     await expect(reader.find([], {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })

@@ -130,7 +130,8 @@ type Marshall = (values: Values) => Item
  * @throws AlonceError `CONFIG_INVALID`
  */
 export async function marshalled(items: readonly TransactItem[]): Promise<readonly TransactWriteItem[]> {
-  if (!Array.isArray(items) || items.length > MAX_ITEMS) {
+  // What stands at a name, or at an id beyond the largest index, would be left out.
+  if (!Array.isArray(items) || items.length > MAX_ITEMS || Object.keys(items).length > items.length) {
     throw configInvalid('items', `must be an array of at most ${MAX_ITEMS} items for a transaction.`)
   }
   const marshall = await marshaller()

@@ -667,6 +667,11 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     ],
     ['holes, which map() leaves as they are', () => new Array(3), /item 0 has none/],
     [
+      'an item at an id that is too large for an index',
+      (TableName) => Object.assign([], { 5000000000: { Delete: { TableName, Key: { pk: 'x', sk: 'x' } } } }),
+      /array of at most 99/,
+    ],
+    [
       'a Put that was meant as an Update',
       (TableName) => [{ Put: { TableName, Item: { pk: 'x', sk: 'x' }, UpdateExpression: 'REMOVE n' } }],
       /"UpdateExpression"/,
