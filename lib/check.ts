@@ -132,26 +132,27 @@ const hasLazy = (value: unknown): boolean =>
   listsWith(value, (one) => Object(one) === one && (isGeneratorObject(one) || isLazy(one as object))).size > 0
 
 /**
- * The arrays that hold such an item at any depth, found in one walk. They may be a client's: deeper than the stack, or with holes for
- * minutes, as `x[4000000000]` of a form.
+ * The list may be a client's, with holes for minutes (`x[4000000000]` of a form), or with members in the place of its methods. An item that
+ * can't be read hides no other.
  */
+export function forEachItem(list: readonly unknown[], visit: (item: unknown, at: number) => void): void {
+  const look = (at: number): void => readable(() => visit(list[at], at))
+  readable(() => {
+    let at = 0
+    while (at < list.length && at in list) look(at++)
+    if (at < list.length) for (const name of Object.keys(list).slice(at)) if (/^[1-9]\d*$/.test(name)) look(+name)
+  })
+}
+
+/** The arrays that hold such an item at any depth, found in one walk: a client's may be deeper than the stack. */
 export function listsWith(value: unknown, test: (item: unknown) => boolean): Set<unknown[]> {
   const found = new Set<unknown[]>()
   if (!Array.isArray(value)) return found
   const holders = new Map<unknown[], unknown[][]>([[value, []]])
   for (const [list] of holders) {
-    // An item that can't be read hides no other.
-    const look = (at: number | string): void =>
-      readable(() => {
-        const item = list[+at]
-        if (Array.isArray(item) && !holders.get(item)?.push(list)) holders.set(item, [list])
-        if (test(item)) found.add(list)
-      })
-    // From its first hole on, by the names of its items. Never by its own methods, which may be a client's members.
-    readable(() => {
-      let at = 0
-      while (at < list.length && at in list) look(at++)
-      if (at < list.length) Object.keys(list).slice(at).forEach(look)
+    forEachItem(list, (item) => {
+      if (Array.isArray(item) && !holders.get(item)?.push(list)) holders.set(item, [list])
+      if (test(item)) found.add(list)
     })
   }
   for (const list of found) for (const holder of holders.get(list) ?? []) found.add(holder)

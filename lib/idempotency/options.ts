@@ -12,7 +12,7 @@ import {
   wholeNumber,
 } from '../check.ts'
 import { configInvalid } from '../errors.ts'
-import { askHook, isPromise, type OnEvent, unrejected } from '../events.ts'
+import { askHook, type OnEvent, unrejected } from '../events.ts'
 import { resultOf, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
@@ -321,10 +321,10 @@ function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan,
   throw configInvalid('onCrash', 'must be "retry", "hold" or { reconcile }, a function.')
 }
 
-/** A promise would be stored as a result that can't be, before anybody knows what it comes to. */
+/** A promise or an `Observable` would be stored as a result that can't be, before anybody knows what it comes to. */
 async function awaited(decision: ReconcileDecision): Promise<ReconcileDecision> {
   const { result } = Object(decision)
-  return isPromise(result) || Array.isArray(result) ? { ...Object(decision), result: await resultOf(() => result) } : decision
+  return Object(result) === result ? { ...Object(decision), result: await resultOf(() => result) } : decision
 }
 
 function codecOf(codec: Codec | undefined): Codec {

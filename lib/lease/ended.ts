@@ -1,5 +1,5 @@
 import type { AsyncLocalStorage } from 'node:async_hooks'
-import { hasMethod, hasRun, isFetchMessage, listsWith, readable, refuseGenerator } from '../check.ts'
+import { forEachItem, hasMethod, hasRun, isFetchMessage, listsWith, readable, refuseGenerator } from '../check.ts'
 import { AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { isPromise } from '../events.ts'
 import { keepingAlive } from '../runtime.ts'
@@ -72,10 +72,12 @@ const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 
 /** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
 export function saysNotNow(error: unknown): boolean {
-  if (error instanceof AggregateError && error.errors.length > 0) return error.errors.every(saysNotNow)
+  // Not by its class: another realm has another one.
+  const { name, errors } = Object(error)
+  if ((error instanceof AggregateError || name === 'AggregateError') && errors?.length > 0) return errors.every(saysNotNow)
   if (error instanceof Error && 'suppressed' in error && 'error' in error)
     return [error.error, error.suppressed].every(saysNotNow)
-  return isAlonceError(error) ? !hasRun(error) : ABORTS.includes(readable(() => Object(error).name))
+  return isAlonceError(error) ? !hasRun(error) : ABORTS.includes(name)
 }
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */
@@ -144,13 +146,10 @@ export async function resultOf<R>(fn: () => R): Promise<Awaited<R>> {
         copy[at] = filled(await item)
         return []
       }
-      // Only the items that are there: a client's array may have millions of holes.
-      const places = Object.keys(list).filter((name) => /^\d+$/.test(name))
-      for (const at of new Set(places.map(Number))) {
-        const item = readable(() => list[at])
+      forEachItem(list, (item, at) => {
         copy[at] = copies.get(item) ?? item
-        if (readable(() => isPromise(item))) waits.push(settle(at, item).catch((error) => [error]))
-      }
+        if (isPromise(item)) waits.push(settle(at, item).catch((error) => [error]))
+      })
     }
     return copies.get(value) ?? value
   }

@@ -196,6 +196,11 @@ test('a member of a list that throws when it is read fails no call: the function
   expect(paid).toBe('booked')
 })
 
+test('a list that does not tell its names fails no call either', async () => {
+  const [paid] = await withLock(common(), () => new Proxy([book()], { ownKeys: () => expect.unreachable() }))
+  expect(paid).toBe('booked')
+})
+
 test('a client’s list with a member "forEach" hides no promise beside it', async () => {
   const [paid] = await withLock(common(), () => [book(), Object.assign(['a'], { forEach: '1' })])
   expect(paid).toBe('booked')

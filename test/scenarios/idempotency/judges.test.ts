@@ -1,3 +1,4 @@
+import { runInNewContext } from 'node:vm'
 import { currentOperation, withIdempotency } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
@@ -83,4 +84,24 @@ test('a request id that is no text is no label: some stores could not write it',
   const context = { awsRequestId: 7 as never, getRemainingTimeInMillis: () => 60_000 }
   await withIdempotency({ ...once('pay'), key: 1, context, onEvent }, () => 1)
   expect(onEvent).toHaveBeenLastCalledWith(expect.objectContaining({ event: 'completed', label: undefined }))
+})
+
+test('reconcile ends no hold with an Observable, whose look-up has not begun', async () => {
+  const world = new World()
+  const lookUp = vi.fn().mockReturnValueOnce({ pipe: String, subscribe: String }).mockReturnValue('found')
+  const onCrash = { reconcile: () => ({ result: lookUp() }) }
+  const options = { ...once('pay'), key: 1, store: memoryStore({ runtime: world.client() }), onCrash }
+  const answers: unknown[] = []
+  for (let call = 0; call < 3; call++) {
+    answers.push(await withIdempotency(options, declined).catch(({ code }) => code))
+    await world.advance(120_000)
+  }
+  expect(answers.slice(1)).toEqual(['CONFIG_INVALID', 'found'])
+})
+
+test('refusals in an AggregateError of another realm, as under Jest, are no outcome', async () => {
+  const options = { ...once('pay'), key: 1, onError: 'store' } as const
+  const refusals = runInNewContext('new AggregateError([abort])', { abort: AbortSignal.abort().reason })
+  await expect(withIdempotency(options, () => Promise.reject(refusals))).rejects.toBe(refusals)
+  expect(await withIdempotency(options, () => 'paid')).toBe('paid')
 })
