@@ -252,7 +252,7 @@ const FLAGS: { readonly [option: string]: string } = {
 function messageOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error)
   if (!isAlonceError(error)) return error.message
-  return error.message.replace(/"(\w+)"/g, (quoted, option: string) =>
+  return error.message.replace(/(?<!parameter )"(\w+)"/g, (quoted, option: string) =>
     Object.hasOwn(FLAGS, option) ? `${FLAGS[option]}` : quoted,
   )
 }

@@ -289,6 +289,7 @@ describe('the store', () => {
     ['is ALONCE_URL', { ALONCE_URL: unreachable }, [], 1, '127.0.0.1:1 refused'],
     ['is not guessed: two variables', { ALONCE_URL: unreachable, ALONCE_TABLE: 'shop' }, [], 2, 'both set'],
     ['is not guessed: two options', {}, ['--store', unreachable, '--table', 'shop'], 2, 'two stores'],
+    ['has a parameter, no flag', {}, ['--store', 'redis://db?name=a'], 2, '--store has the unknown parameter "name"'],
     ['has no --region of its own', {}, ['--store', unreachable, '--region', 'eu-central-1'], 2, 'belong to --table'],
     ['is not guessed: an empty endpoint', {}, ['--table', 'shop', '--endpoint', ''], 2, '--endpoint is empty'],
     ['is not guessed: an empty namespace', {}, ['--store', unreachable, '--namespace', ''], 2, '--namespace is empty'],
@@ -316,7 +317,9 @@ describe('doctor finds what is wrong', () => {
   async function wrongWith(url: string): Promise<{ readonly [check: string]: Finding }> {
     const { out } = await type({}, 'doctor', '--store', url, '--json')
     const { findings } = JSON.parse(out) as { readonly findings: readonly Finding[] }
-    return Object.fromEntries(findings.filter(({ severity }) => severity !== 'ok').map((finding) => [finding.check, finding]))
+    // Where the temporary folder lies is up to the machine.
+    const wrong = findings.filter(({ check, severity }) => severity !== 'ok' && !check.endsWith('sqlite.file-system'))
+    return Object.fromEntries(wrong.map((finding) => [finding.check, finding]))
   }
 
   test.skipIf(serverMissing('postgres'))(
@@ -426,6 +429,14 @@ describe('doctor finds what is wrong', () => {
     await replica.query('SELECT pg_reload_conf()')
     // One of another name is no help.
     await expect.poll(() => wrongWith(server.url)).toMatchObject({ 'postgres.replicas': { severity: 'error' } })
+    for (const [names, severity] of [
+      ['ANY 1 (*, gone)', 'warning'],
+      ['ANY 2 (*, gone)', 'error'],
+    ]) {
+      await replica.query(`ALTER SYSTEM SET synchronous_standby_names = '${names}'`)
+      await replica.query('SELECT pg_reload_conf()')
+      await expect.poll(() => wrongWith(url)).toMatchObject({ 'postgres.replicas': { severity } })
+    }
     await replica.end()
     await expect.poll(() => wrongWith(url)).toMatchObject({ 'postgres.replicas': { severity: 'error' } })
   })
@@ -846,13 +857,13 @@ function doctorOnDisk(size: string, meanwhile = 'true') {
 
 // Needs Linux, and the right to make a mount namespace.
 test.skipIf(spawnSync('unshare', ['-rm', 'true']).status !== 0)(
-  'doctor warns when SQLite’s disk is full or nearly so, by a link',
+  'doctor tells when SQLite’s disk is full, nearly so, or in memory, by a link',
   () => {
     expect(doctorOnDisk('1m')).toMatch(/sqlite.disk +1.0 MB free/)
     expect(doctorOnDisk('1m', 'rm -f "$2/db-shm" && ! head -c 2M /dev/zero > "$2/filler"')).toMatch(
       /error.*sqlite.disk +0.0 MB free/s,
     )
-    expect(doctorOnDisk('1g')).toMatch(/^(ok .*\n)+$/)
+    expect(doctorOnDisk('1g')).toMatch(/^(ok .*\n)+note +sqlite.file-system .* a reboot forgets .*\n.*\n$/)
   },
 )
 

@@ -174,6 +174,8 @@ const NETWORKS: ReadonlyMap<number, string> = new Map([
   [0x5346414f, 'AFS'],
 ])
 const OVERLAY = 0x794c7630
+/** tmpfs and ramfs. */
+const IN_MEMORY = [0x01021994, 0x858458f6]
 
 function placeFinding(type: number): Finding {
   const check = 'sqlite.file-system'
@@ -185,6 +187,10 @@ function placeFinding(type: number): Finding {
       found: `the file is on a network file system (${network}), where SQLite's locks do not hold: two machines can both win`,
       remedy: 'Put it on a local disk. For several machines, take PostgreSQL or Redis.',
     }
+  }
+  if (IN_MEMORY.includes(type >>> 0)) {
+    const found = 'one in memory: a reboot forgets locks and results'
+    return { check, severity: 'note', found, remedy: 'Put the file on a local disk.' }
   }
   if (type !== OVERLAY) return { check, severity: 'ok', found: 'a local one' }
   return {

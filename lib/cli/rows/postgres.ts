@@ -76,6 +76,7 @@ const SERVER = `SELECT current_setting('server_version') AS version, pg_is_in_re
   (SELECT count(*) FROM pg_stat_replication WHERE sync_state IS DISTINCT FROM 'async')::text AS connected,
   pg_has_role('pg_read_all_stats', 'USAGE')::text AS sees,
   (current_setting('synchronous_standby_names') <> '')::text AS standbys,
+  coalesce(substring(current_setting('synchronous_standby_names') FROM '([0-9]+) *[(]'), '1') AS needed,
   (SELECT relpersistence::text FROM pg_class WHERE oid = to_regclass($1)) AS persistence,
   (SELECT format_type(atttypid, atttypmod) FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
     WHERE attrelid = to_regclass($1) AND attname = 'body' AND greatest(atttypmod, typtypmod) > 0) AS narrow,
@@ -144,10 +145,11 @@ function serverFindings(server: Answer): readonly Finding[] {
   ]
 }
 
-function replicaFindings({ replica, commits, followers, connected, standbys, sees }: Answer): readonly Finding[] {
+function replicaFindings({ replica, commits, followers, connected, needed, standbys, sees }: Answer): readonly Finding[] {
   const check = 'postgres.replicas'
-  if (standbys === 'true' && connected === '0' && replica !== 'true' && commits !== 'local' && commits !== 'off') {
-    const found = 'no synchronous replica is connected: every write waits for one'
+  const waits = standbys === 'true' && replica !== 'true' && commits !== 'local' && commits !== 'off'
+  if (waits && Number(connected) < Number(needed)) {
+    const found = `${connected} of ${needed} synchronous replicas are connected: every write waits for the rest`
     return [{ check, severity: 'error', found, remedy: 'Bring one of synchronous_standby_names back.' }]
   }
   if (followers === '0' && !(standbys === 'true' && commits === 'local')) return []
