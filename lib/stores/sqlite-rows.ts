@@ -148,10 +148,10 @@ export class FileRows implements Rows {
     try {
       if (file) syncFile(`${file}-wal`)
     } catch (error) {
-      const { code } = Object(error)
-      if (MAY_PASS.includes(code)) throw error
-      // Node's permissions forbid every fsync but SQLite's own. Other errors say that there is no log, or that we may only read it.
-      if (code === 'ERR_ACCESS_DENIED') readable(() => this.#rewriteLog())
+      const { code, syscall } = Object(error)
+      // Node's permissions forbid every fsync but SQLite's own.
+      if (code === 'ERR_ACCESS_DENIED') this.#rewriteLog()
+      else if (!(syscall === 'open' && NO_LOG_OF_OURS.includes(code))) throw error
     }
     this.#isLogSynced = true
   }
@@ -228,7 +228,8 @@ function prepared(database: SqliteDatabase): Statements {
 
 const rowOf = ({ version, body, purgeAtMs }: Columns): Row => ({ version, body, purgeAtMs: purgeAtMs ?? undefined })
 
-const MAY_PASS = ['EMFILE', 'ENFILE', 'ENOMEM', 'EIO', 'ENOSPC', 'EDQUOT']
+/** There is none, or this process may only read it, as to list records. */
+const NO_LOG_OF_OURS = ['ENOENT', 'EACCES', 'EPERM', 'EROFS']
 
 function syncFile(path: string): void {
   const file = openSync(path, 'r+')

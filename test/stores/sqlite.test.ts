@@ -275,6 +275,19 @@ test('the log is synced before the first read: its writer may have been killed b
   for (const rows of [earlier, later]) rows.close()
 })
 
+test.each(['EIO', 'EROFS', 'UNKNOWN'])('after %s of that fsync, the read fails, and the next one syncs', async (code) => {
+  const path = join(folder, `${code}.db`)
+  const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
+  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
+  const fsync = vi.spyOn(fs, 'fsyncSync').mockThrowOnce(Object.assign(new Error(code), { code, syscall: 'fsync' }))
+  syncBuiltinESMExports()
+  const answers = [await later.load('a').catch((error) => error.code), (await later.load('a')).row, fsync.mock.calls.length]
+  fsync.mockRestore()
+  syncBuiltinESMExports()
+  expect(answers).toEqual(['STORE_UNAVAILABLE', row(1), 2])
+  for (const rows of [earlier, later]) rows.close()
+})
+
 test('while no file descriptor is free for that fsync, nothing is read', async () => {
   const path = join(folder, 'descriptors.db')
   const earlier = sqliteRows({ path })
