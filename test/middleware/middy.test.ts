@@ -45,8 +45,9 @@ describe('middy’s conventions', () => {
   })
 
   test('the plugin brings no timeoutEarlyResponse of its own: middy’s is recognised as it is', () => {
-    expect(Object.keys(aloncePlugin())).toEqual(['requestStart', 'beforeHandler', 'requestEnd'])
+    expect(Object.keys(aloncePlugin())).toEqual(['requestStart', 'beforeHandler', 'afterHandler', 'requestEnd'])
     expect(Object.keys(aloncePlugin({ timeoutEarlyInMillis: 0, timeoutEarlyResponse: () => 408 })).sort()).toEqual([
+      'afterHandler',
       'beforeHandler',
       'requestEnd',
       'requestStart',

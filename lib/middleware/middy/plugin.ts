@@ -38,26 +38,25 @@ const OUR_ENDS = /^(idempotent|locked)Middleware(After|OnError)$/
  */
 export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
   checkHooks(config)
-  /** From `beforeHandler` to middy's reading of the handler's arguments: one synchronous stretch, so of one request only. */
-  let handlerIsNext = false
+  const turn: Turn = { handlerIsNext: false, assigned: undefined }
+  const observers = observersOf(config)
   let isWatching = false
-  const takeTurn = (): boolean => {
-    const turn = handlerIsNext
-    handlerIsNext = false
-    return turn
-  }
   const hooks: PluginConfig = {
-    ...observersOf(config),
+    ...observers,
     requestStart(request) {
       if (!request) throw configInvalid('config', 'of aloncePlugin needs middy 6.4.5 or later: update @middy/core.')
       isWatching = true
-      watch(request as MiddyRequest, takeTurn)
+      watch(request as MiddyRequest, turn)
       detachContext(request as MiddyRequest)
       config.requestStart?.(request)
     },
     beforeHandler() {
       config.beforeHandler?.()
-      handlerIsNext = true
+      turn.handlerIsNext = true
+    },
+    afterHandler() {
+      if (turn.assigned) turn.assigned.isEmptied = false
+      observers.afterHandler?.()
     },
     async requestEnd(request) {
       try {
@@ -127,44 +126,50 @@ function marked(timeoutEarlyResponse: () => unknown): EarlyTimeout {
 const middysTimeout = (why: string): Error =>
   Object.assign(new Error(`The handler has timed out. ${why}`, { cause: { package: '@middy/core' } }), { name: 'TimeoutError' })
 
+/** middy tells its hooks around the handler of no request. But each is in one synchronous stretch with what middy does to that request. */
+interface Turn {
+  /** From `beforeHandler` to middy's reading of the handler's arguments. */
+  handlerIsNext: boolean
+  /** Of the request that has last got a response: `afterHandler` follows the handler's. */
+  assigned: Trace | undefined
+}
+
 /**
- * Watches what middy does to the request, which tells no hook of it: it reads `event` when it calls the handler, and assigns
- * `response` and `error`. Other middlewares do so as well; `takeTurn` says whether the reader calls the handler.
+ * Watches what middy does to the request: it reads `event` when it calls the handler, assigns `response`, and empties that before it assigns
+ * an error that it has caught. Other middlewares do such things as well, but not in this order.
  */
-function watch(request: MiddyRequest, takeTurn: () => boolean): void {
-  const trace: Trace = { handlerCalled: false, answered: false, timedOut: false, failure: undefined }
+function watch(request: MiddyRequest, turn: Turn): void {
+  const trace: Trace = { handlerCalled: false, answered: false, timedOut: false, isEmptied: false, failure: undefined }
   registryOf(request).trace = trace
-  const values: { event: unknown; response: unknown; error: unknown } = request
-  const { event, response, error } = values
   const unwrap = (value: unknown): unknown => {
     if (!isEarlyTimeout(value)) return value
     trace.timedOut = true
     return value.outcome
   }
+  const onError = (value: unknown): unknown => {
+    const error = unwrap(value)
+    if (isMiddysTimeout(error)) trace.timedOut = true
+    // A middleware that clears the error has handled it; the handler has failed all the same.
+    if (trace.failure ? error : trace.isEmptied) trace.failure = { error }
+    return error
+  }
   define(request, 'event', {
-    initial: event,
+    initial: request.event,
     onGet: () => {
-      if (!takeTurn()) return
-      trace.handlerCalled = true
-      trace.failure = undefined
+      if (turn.handlerIsNext) Object.assign(trace, { handlerCalled: true, isEmptied: false, failure: undefined })
+      turn.handlerIsNext = false
     },
   })
   define(request, 'response', {
-    initial: response,
+    initial: request.response,
     onSet: (value) => {
       if (!Object.hasOwn(request, 'earlyResponse')) trace.answered = true
+      turn.assigned = trace
+      trace.isEmptied = value === undefined
+      // Only now: a middleware may have deleted it.
+      if (trace.isEmptied) define(request, 'error', { initial: request.error, onSet: onError })
       // A query of an ORM runs each time that somebody waits for it.
       return isPromise(value) ? unrejected(Promise.resolve(value)) : unwrap(value)
-    },
-  })
-  define(request, 'error', {
-    initial: error,
-    onSet: (value) => {
-      const unwrapped = unwrap(value)
-      if (isMiddysTimeout(unwrapped)) trace.timedOut = true
-      // A middleware that clears the error has handled it; the handler has failed all the same. Beside a response there was none to clear.
-      if (unwrapped || request.response === undefined) trace.failure = { error: unwrapped ?? trace.failure?.error }
-      return unwrapped
     },
   })
 }

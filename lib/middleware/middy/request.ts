@@ -41,6 +41,8 @@ export interface Trace {
   /** A response was assigned that was not an early answer: by middy after the handler, or by hand in some `before`. */
   answered: boolean
   timedOut: boolean
+  /** The response was set to `undefined`, and not as the handler's result: an error that follows was thrown. */
+  isEmptied: boolean
   failure: { readonly error: unknown } | undefined
 }
 

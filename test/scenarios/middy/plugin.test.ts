@@ -111,17 +111,43 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
     expect(run).toHaveBeenCalledOnce()
   })
 
-  test.each([undefined, null])('I32 an inner `after` sets the error to %s: the handler has not failed', async (none) => {
+  test.each([
+    [undefined, 'paid'],
+    [null, 'paid'],
+    [null, undefined],
+    [new Error('no metrics'), 'paid'],
+    [new Error('no metrics'), undefined],
+  ])('I32 an inner `after` sets the error to %s: the handler, which has returned %s, has not failed', async (error, result) => {
     const s = await open(host)
-    let runs = 0
-    const after = (request: { error: unknown }): object => {
-      request.error = none
-      return { replaced: true }
-    }
-    const handler = chain(s, { inner: { after }, run: async () => ++runs })
-    await s.call(handler, payment('p1'))
-    await s.call(handler, payment('p1'))
-    expect(runs).toBe(1)
+    const run = vi.fn(async () => result)
+    const after = (request: object) => Object.assign(request, { error }) && { replaced: true }
+    const handler = chain(s, { inner: { after }, run })
+    for (const _ of [1, 2]) await s.call(handler, payment('p1'))
+    expect(run).toHaveBeenCalledOnce()
+  })
+
+  test('I32 nor has one during which a middleware notes an error', async () => {
+    const s = await open(host)
+    const before = vi.fn((_request: object) => undefined)
+    const run = vi.fn(async () => Object.assign(before.mock.lastCall?.[0] ?? {}, { error: new Error('no prefetch') }) && 'paid')
+    const handler = chain(s, { inner: { before, after: () => 'replaced' }, run })
+    for (const _ of [1, 2]) await s.call(handler, payment('p1'))
+    expect(run).toHaveBeenCalledOnce()
+  })
+
+  test('I32 an error that is noted beside an early answer is no outcome', async () => {
+    const s = await open(host)
+    const before = (request: object) => Object.assign(request, { error: new RangeError('token expired') }) && 'log in'
+    expect(await s.call(chain(s, { inner: { before } }), payment('p1'))).toBe('log in')
+    expect(await s.call(chain(s, {}), payment('p1'))).toBe('paid')
+  })
+
+  test('I32 a failure is seen though a middleware has deleted the request’s error before', async () => {
+    const s = await open(host)
+    const inner = { before: (request: object) => void Reflect.deleteProperty(request, 'error'), onError: () => 'forgiven' }
+    const run = () => Promise.reject(new Error('no connection'))
+    expect(await s.call(chain(s, { inner, run }), payment('p1'))).toBe('forgiven')
+    expect(await s.call(chain(s, {}), payment('p1'))).toBe('paid')
   })
 
   test('I32 an inner `onError` answers: the handler failed, so the next request runs', async () => {
