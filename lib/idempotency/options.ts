@@ -324,7 +324,9 @@ function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan,
 /** A promise or an `Observable` would be stored as a result that can't be, before anybody knows what it comes to. */
 async function awaited(decision: ReconcileDecision): Promise<ReconcileDecision> {
   const { result } = Object(decision)
-  return Object(result) === result ? { ...Object(decision), result: await resultOf(() => result) } : decision
+  if (Object(result) !== result) return decision
+  // Not a copy, which would lack an `error` of its class.
+  return Object.create(Object(decision), { result: { value: await resultOf(() => result), enumerable: true } })
 }
 
 function codecOf(codec: Codec | undefined): Codec {

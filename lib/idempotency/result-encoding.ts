@@ -189,16 +189,19 @@ const MAX_HOLES = 100_000
 
 /** For one call of `JSON.stringify`. */
 export function countingHoles(
-  next = (_name: string, value: unknown): unknown => value,
+  next = (_name: string, value: unknown, _holder: object): unknown => value,
 ): (this: object, name: string, value: unknown) => unknown {
   let holes = 0
   return function (name, value) {
     if (value === undefined && !(name in this) && ++holes > MAX_HOLES) throw new RangeError('its arrays have too many holes')
-    return next(name, value)
+    return next(name, value, this)
   }
 }
 
-function refuseHollow(name: string, value: unknown): unknown {
+function refuseHollow(name: string, value: unknown, holder: object): unknown {
+  // As it is before `toJSON`, which those of Bluebird have. Those of Prisma are plain objects.
+  if (typeof value === 'object' && readable(() => isPromise(Reflect.get(holder, name))))
+    throw new TypeError('a promise is no JSON')
   // An item takes two bytes at least.
   if (Array.isArray(value) && 2 * value.length > MAX_PLAIN_BYTES) throw new RangeError('an array is too long')
   const isNothing = name === '' && (typeof value === 'function' || typeof value === 'symbol')

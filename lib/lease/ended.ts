@@ -70,14 +70,19 @@ export function quietAtRelease(lock: { remainingMs(): number }, renew: () => Pro
 /** The second is what Axios throws. */
 const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 
+/** Not by its class: another realm has another one, and that of p-map 4 has an iterator in the place of `errors`. */
+function aggregated(error: unknown): unknown[] {
+  const { name, errors = error } = Object(error)
+  return ((error instanceof AggregateError || name === 'AggregateError') && readable(() => [...errors])) || []
+}
+
 /** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
 export function saysNotNow(error: unknown): boolean {
-  // Not by its class: another realm has another one.
-  const { name, errors } = Object(error)
-  if ((error instanceof AggregateError || name === 'AggregateError') && errors?.length > 0) return errors.every(saysNotNow)
+  const errors = aggregated(error)
+  if (errors.length > 0) return errors.every(saysNotNow)
   if (error instanceof Error && 'suppressed' in error && 'error' in error)
     return [error.error, error.suppressed].every(saysNotNow)
-  return isAlonceError(error) ? !hasRun(error) : ABORTS.includes(name)
+  return isAlonceError(error) ? !hasRun(error) : ABORTS.includes(Object(error).name)
 }
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */
@@ -91,7 +96,7 @@ export function comesOfAbort(thrown: unknown): boolean {
     if (isAlonceError(error) && reason in CODE) return true
     // The cause of a failed `reconcile` is the user's error.
     if ((!isAlonceError(error) || error.option === 'onCrash') && found.size < MAX_CAUSES)
-      for (const field of [cause, errors, suppressed, disposal, ofVError])
+      for (const field of [cause, errors ?? aggregated(error), suppressed, disposal, ofVError])
         for (const one of Array.isArray(field) ? Object.values(field) : [field]) found.add(one)
   }
   return false

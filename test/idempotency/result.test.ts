@@ -182,3 +182,16 @@ test('I49 an array that holds a promise and itself is returned, and does not run
   expect([(await pay())[0], turns]).toEqual(['paid', 1])
   await expect(pay()).rejects.toMatchObject({ code: 'RESULT_NOT_SERIALIZABLE' })
 })
+
+test.each([
+  ['a plain object, as a query of Prisma', {}],
+  ['one with a toJSON, as of Bluebird', { toJSON: () => ({ isFulfilled: false }) }],
+])('I24 a promise within a result is refused though it is %s: a replay would take its work for done', (_, more) => {
+  // biome-ignore lint/suspicious/noThenProperty: that is what makes it a promise
+  expect(() => jsonCodec.encode({ id: 't1', rows: [{ ...more, then: String }] })).toThrow('a promise')
+})
+
+test('I24 a member that refuses to be asked for `then` is kept', async () => {
+  const strict = new Proxy({ cents: 5 }, { get: (it, name) => (name === 'then' ? expect.unreachable() : Reflect.get(it, name)) })
+  expect(jsonCodec.decode(await jsonCodec.encode({ strict }))).toEqual({ strict: { cents: 5 } })
+})

@@ -55,9 +55,14 @@ test('two refusals in a SuppressedError are no outcome', async () => {
   expect(await withIdempotency(options, () => 'paid')).toBe('paid')
 })
 
+/** As that of p-map 4: it has no `errors`. */
+const iterable = (...errors: unknown[]) =>
+  Object.assign(new Error('several'), { name: 'AggregateError', [Symbol.iterator]: () => errors.values() })
+
 const timedOut = new DOMException('No answer', 'TimeoutError')
 
 test.each([
+  ['among the errors of p-map', iterable(new Error('declined'), timedOut)],
   ['of a disposal', new SuppressedError(timedOut, new Error('declined'))],
   ['within a VError', Object.assign(new Error('pay'), { cause: () => timedOut }, Object.fromEntries([['jse_cause', timedOut]]))],
 ])('a time-out %s stays held, whatever onError says', async (_, error) => {
@@ -99,9 +104,26 @@ test('reconcile ends no hold with an Observable, whose look-up has not begun', a
   expect(answers.slice(1)).toEqual(['CONFIG_INVALID', 'found'])
 })
 
-test('refusals in an AggregateError of another realm, as under Jest, are no outcome', async () => {
+test.each([
+  ['another realm, as under Jest', (abort: unknown) => runInNewContext('new AggregateError([abort])', { abort })],
+  ['p-map', iterable],
+])('refusals in an AggregateError of %s are no outcome', async (_, around) => {
   const options = { ...once('pay'), key: 1, onError: 'store' } as const
-  const refusals = runInNewContext('new AggregateError([abort])', { abort: AbortSignal.abort().reason })
+  const refusals = around(AbortSignal.abort().reason)
   await expect(withIdempotency(options, () => Promise.reject(refusals))).rejects.toBe(refusals)
   expect(await withIdempotency(options, () => 'paid')).toBe('paid')
+})
+
+test('reconcile ends no hold with a result beside an error that its class tells', async () => {
+  const world = new World()
+  const failed = Object.assign(Object.create({ error: new Error('away') }), { result: { id: '' } })
+  const options = {
+    ...once('pay'),
+    key: 1,
+    store: memoryStore({ runtime: world.client() }),
+    onCrash: { reconcile: () => failed },
+  }
+  await withIdempotency(options, declined).catch(String)
+  await world.advance(120_000)
+  await expect(withIdempotency(options, declined)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onCrash' })
 })
