@@ -39,17 +39,22 @@ const held = new Set<DatabaseSync>()
  *
  * Nothing else in the holder's process may open that file: POSIX frees the lock when any of its descriptors is closed.
  *
- * @throws LogFailure `LOG_IN_USE`
+ * @throws LogFailure `LOG_IN_USE`, `LOG_FAILED`
  */
 export async function lockFolder(directory: string): Promise<FolderLock> {
   await createFolder(directory)
-  const connection = connect(join(resolve(directory), 'lock'))
+  const path = join(resolve(directory), 'lock')
+  const connection = connect(path)
   try {
-    // Writes nothing. Not EXCLUSIVE, which takes several steps, so that two who start together could both be refused.
-    connection.exec('PRAGMA journal_mode = MEMORY; BEGIN IMMEDIATE')
+    // Not EXCLUSIVE, which takes several steps, so that two who start together could both be refused. The write is never committed. It fails
+    // where SQLite has silently opened the file for reading only, and so has taken a lock that keeps nobody out.
+    connection.exec('PRAGMA journal_mode = MEMORY; BEGIN IMMEDIATE; PRAGMA user_version = 0')
   } catch (cause) {
     connection.close()
-    if ((cause as { readonly errcode?: number }).errcode !== SQLITE_BUSY) throw cause
+    if ((cause as { readonly errcode?: number }).errcode !== SQLITE_BUSY)
+      throw new LogFailure('LOG_FAILED', `${path} can't be locked. Check that this user may write it, and start again.`, {
+        cause,
+      })
     const message = `${directory} is in use by another member that is running. Stop that one, or give this one a folder of its own.`
     throw new LogFailure('LOG_IN_USE', message, { cause })
   }

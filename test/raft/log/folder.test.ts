@@ -1,6 +1,6 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
+import { chmodSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import type * as Files from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -28,8 +28,9 @@ beforeEach(() => {
 afterEach(() => rmSync(root, { recursive: true, force: true }))
 
 /** Says `ready`, tries to lock when it is told to, and says how that went. It keeps no reference to the lock. */
-const starter = (): string => `
+const starter = (first = ''): string => `
   import(${JSON.stringify(new URL('../../../lib/raft/log/folder.ts', import.meta.url))}).then(({ lockFolder }) => {
+    ${first}
     process.stdin.on('data', async () => {
       const said = await lockFolder(${JSON.stringify(folder)}).then(() => 'locked', (error) => error.code)
       setImmediate(() => { globalThis.gc?.(); process.stdout.write(said) })
@@ -37,8 +38,8 @@ const starter = (): string => `
     process.stdout.write('ready')
   })`
 
-async function started(): Promise<ChildProcessWithoutNullStreams> {
-  const child = spawn(process.execPath, ['--expose-gc', '-e', starter()], { env: {} })
+async function started(first?: string): Promise<ChildProcessWithoutNullStreams> {
+  const child = spawn(process.execPath, ['--expose-gc', '-e', starter(first)], { env: {} })
   onTestFinished(() => void child.kill('SIGKILL'))
   await once(child.stdout, 'data')
   return child
@@ -78,6 +79,13 @@ test('R3 a worker thread keeps the folder until it ends', async () => {
   const said = [await lockIn(worker), await lockHere()]
   await worker.terminate()
   expect([...said, await lockHere()]).toEqual(['locked', 'LOG_IN_USE', 'locked'])
+})
+
+test('R3 who may only read the file `lock` does not get the folder: SQLite would give a lock that keeps nobody out', async () => {
+  await lockHere()
+  chmodSync(root, 0o755)
+  chmodSync(join(folder, 'lock'), 0o444)
+  expect(await lockIn(await started('if (process.getuid() === 0) process.setuid(65534);'))).toBe('LOG_FAILED')
 })
 
 test('R3 the lock needs no room on the disk', async () => {
