@@ -38,8 +38,9 @@ const CHECKPOINT_REST_MS = 1000
 const CLAIM_TO_ROOM_MS = 2500
 
 // With `synchronous = NORMAL`, or on macOS without `fullfsync`, a power cut could take back the last commits: a lock would be granted twice.
+// EXTRA costs more than FULL only where SQLite silently keeps its rollback journal, whose deletion is the commit.
 // The log is cut back to its usual size after a whole checkpoint. Without room for one, it keeps that of the largest result.
-const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 4194304;
+const SETUP = `PRAGMA journal_mode = WAL; PRAGMA synchronous = EXTRA; PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 4194304;
 CREATE TABLE IF NOT EXISTS alonce (key TEXT PRIMARY KEY NOT NULL, version INTEGER NOT NULL, body TEXT NOT NULL, purge_at INTEGER);
 CREATE INDEX IF NOT EXISTS alonce_purge_at ON alonce (purge_at)`
 

@@ -288,6 +288,17 @@ test.each(['EIO', 'EROFS', 'UNKNOWN'])('after %s of that fsync, the read fails, 
   for (const rows of [earlier, later]) rows.close()
 })
 
+test('where SQLite can’t keep a log, a commit also syncs the deletion of its journal', async () => {
+  const database = new DatabaseSync(`file:${join(folder, 'dotfile.db')}?vfs=unix-dotfile`)
+  await new FileRows(database).load('a')
+  const EXTRA = 3
+  expect(database.prepare('SELECT * FROM pragma_journal_mode, pragma_synchronous').get()).toEqual({
+    journal_mode: 'delete',
+    synchronous: EXTRA,
+  })
+  database.close()
+})
+
 test('while no file descriptor is free for that fsync, nothing is read', async () => {
   const path = join(folder, 'descriptors.db')
   const earlier = sqliteRows({ path })
