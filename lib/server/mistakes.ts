@@ -6,7 +6,7 @@ import { isLogFailure, type Shortage } from '../raft/log/failure.ts'
 /** What an operator is told when something is wrong: what it is, and what to do. */
 
 /** These may pass. After a wrong option, systemd does not start the server again. */
-const SHORTAGE = /^E(NFILE|MFILE|NOMEM)$/
+const SHORTAGE = /^E(NFILE|MFILE|NOMEM|NOBUFS)$/
 
 const short = (cause: unknown): AlonceError =>
   new AlonceError(

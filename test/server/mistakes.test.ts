@@ -5,7 +5,7 @@ import { readCertificate } from '../../lib/server/certificates.ts'
 import { folderError, listenError } from '../../lib/server/mistakes.ts'
 
 // After a wrong option, systemd does not start the server again.
-test.each(['ENFILE', 'EMFILE', 'ENOMEM'])('%s at the start may pass, and is no wrong option', (code) => {
+test.each(['ENFILE', 'EMFILE', 'ENOMEM', 'ENOBUFS'])('%s at the start may pass, and is no wrong option', (code) => {
   expect(folderError('data', { code })).toMatchObject({ code: 'STORE_UNAVAILABLE' })
   expect(listenError('127.0.0.1:1', { code })).toMatchObject({ code: 'STORE_UNAVAILABLE' })
 })
