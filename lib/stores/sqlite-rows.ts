@@ -149,10 +149,10 @@ export class FileRows implements Rows {
     try {
       if (file) syncFile(`${file}-wal`)
     } catch (error) {
-      const { code, syscall } = Object(error)
+      const { code } = Object(error)
       // Node's permissions forbid every fsync but SQLite's own.
       if (code === 'ERR_ACCESS_DENIED') this.#rewriteLog()
-      else if (!(syscall === 'open' && NO_LOG_OF_OURS.includes(code))) throw error
+      else if (code !== 'ENOENT') throw error
     }
     this.#isLogSynced = true
   }
@@ -229,11 +229,9 @@ function prepared(database: SqliteDatabase): Statements {
 
 const rowOf = ({ version, body, purgeAtMs }: Columns): Row => ({ version, body, purgeAtMs: purgeAtMs ?? undefined })
 
-/** There is none, or this process may only read it, as to list records. */
-const NO_LOG_OF_OURS = ['ENOENT', 'EACCES', 'EPERM', 'EROFS']
-
+/** Windows syncs only what is open for writing. */
 function syncFile(path: string): void {
-  const file = openSync(path, 'r+')
+  const file = openSync(path, process.platform === 'win32' ? 'r+' : 'r')
   try {
     fsyncSync(file)
   } finally {

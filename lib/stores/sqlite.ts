@@ -55,7 +55,7 @@ function opened(path: string | undefined): SqliteDatabase {
   if (WITHOUT_LOCKS.test(decoded(path)))
     throw configInvalid(
       'path',
-      "turns SQLite's locks off, so two processes would both run. Leave that out, and take a local disk.",
+      "turns SQLite's usual locks off, so two processes would both run. Leave that out, and take a local disk.",
     )
   refuseMounted(path)
   const sqlite = process.getBuiltinModule('node:sqlite')
@@ -74,7 +74,7 @@ function opened(path: string | undefined): SqliteDatabase {
   }
 }
 
-const WITHOUT_LOCKS = /^file:.*[?&](nolock=(?!(0|off|no|false)(&|#|$))|vfs=\w+-none(&|#|$))/i
+const WITHOUT_LOCKS = /^file:.*[?&](nolock=(?!(0|off|no|false)(&|#|$))|vfs=\w+-(none|dotfile|flock)(&|#|$))/i
 
 let hasWarned = false
 

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process'
-import fs, { copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import fs, { chmodSync, copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -299,6 +299,22 @@ test('where SQLite can’t keep a log, a commit also syncs the deletion of its j
   database.close()
 })
 
+test('a process that may only read the files syncs the log too', async () => {
+  const path = join(folder, 'of-another.db')
+  const earlier = sqliteRows({ path })
+  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
+  chmodSync(folder, 0o755)
+  for (const end of ['', '-wal', '-shm']) chmodSync(path + end, 0o444)
+  const read = `
+    const fs = require('node:fs'), { fsyncSync } = fs
+    fs.fsyncSync = (file) => { fsyncSync(file); fs.writeSync(1, 'synced ') }
+    const { sqliteRows } = require('${join(import.meta.dirname, '../../lib/stores/sqlite.ts')}')
+    if (process.getuid() === 0) process.setuid(65534)
+    sqliteRows({ path: process.argv[1] }).load('a').then(({ row }) => fs.writeSync(1, row.body))`
+  expect(spawnSync(process.execPath, ['-e', read, path], { encoding: 'utf8' }).stdout).toBe(`synced ${row(1).body}`)
+  earlier.close()
+})
+
 test('while no file descriptor is free for that fsync, nothing is read', async () => {
   const path = join(folder, 'descriptors.db')
   const earlier = sqliteRows({ path })
@@ -356,7 +372,15 @@ test('a wrong option is told at construction', () => {
   // SQLite makes a private, temporary database of each.
   for (const path of ['', 'file:', 'file://', 'file:?mode=rwc', 'file://localhost'])
     expect(optionOf({ path })).toMatch(/must be the name of a file/)
-  for (const query of ['nolock=1', 'mode=rwc&nolock=yes', 'nolock=2', '%6eolock=01', 'vfs=unix-none', 'vfs=win32%2Dnone'])
+  for (const query of [
+    'nolock=1',
+    'mode=rwc&nolock=yes',
+    'nolock=2',
+    '%6eolock=01',
+    'vfs=unix-none',
+    'vfs=win32%2Dnone',
+    'vfs=unix-dotfile',
+  ])
     expect(optionOf({ path: `file:${join(folder, 'a.db')}?${query}` })).toMatch(/^path: .*locks off/)
   expect(optionOf({ path: `file:${join(folder, 'a.db')}?nolock=0` })).toBeUndefined()
   expect(optionOf({ database: new DatabaseSync(':memory:') })).toMatch(/^database: /)
