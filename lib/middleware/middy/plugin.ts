@@ -153,23 +153,25 @@ function watch(request: MiddyRequest, turn: Turn): void {
     if (trace.failure ? error : trace.isEmptied) trace.failure = { error }
     return error
   }
+  const onResponse = (value: unknown): unknown => {
+    if (!Object.hasOwn(request, 'earlyResponse')) trace.answered = true
+    turn.assigned = trace
+    trace.isEmptied = value === undefined
+    if (trace.isEmptied) listen('error', onError)
+    // A query of an ORM runs each time that somebody waits for it.
+    return isPromise(value) ? unrejected(Promise.resolve(value)) : unwrap(value)
+  }
+  // Each again before middy assigns it: a middleware may have deleted it.
+  const listen = (name: 'response' | 'error', onSet: typeof unwrap): void =>
+    define(request, name, { initial: request[name], onSet })
+  listen('response', onResponse)
   define(request, 'event', {
     initial: request.event,
     onGet: () => {
-      if (turn.handlerIsNext) Object.assign(trace, { handlerCalled: true, isEmptied: false, failure: undefined })
+      if (!turn.handlerIsNext) return
       turn.handlerIsNext = false
-    },
-  })
-  define(request, 'response', {
-    initial: request.response,
-    onSet: (value) => {
-      if (!Object.hasOwn(request, 'earlyResponse')) trace.answered = true
-      turn.assigned = trace
-      trace.isEmptied = value === undefined
-      // Only now: a middleware may have deleted it.
-      if (trace.isEmptied) define(request, 'error', { initial: request.error, onSet: onError })
-      // A query of an ORM runs each time that somebody waits for it.
-      return isPromise(value) ? unrejected(Promise.resolve(value)) : unwrap(value)
+      Object.assign(trace, { handlerCalled: true, isEmptied: false, failure: undefined })
+      listen('response', onResponse)
     },
   })
 }

@@ -142,9 +142,9 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
     expect(await s.call(chain(s, {}), payment('p1'))).toBe('paid')
   })
 
-  test('I32 a failure is seen though a middleware has deleted the request’s error before', async () => {
+  test.each(['error', 'response'])('I32 a failure is seen though a middleware has deleted the %s before', async (name) => {
     const s = await open(host)
-    const inner = { before: (request: object) => void Reflect.deleteProperty(request, 'error'), onError: () => 'forgiven' }
+    const inner = { before: (request: object) => void Reflect.deleteProperty(request, name), onError: () => 'forgiven' }
     const run = () => Promise.reject(new Error('no connection'))
     expect(await s.call(chain(s, { inner, run }), payment('p1'))).toBe('forgiven')
     expect(await s.call(chain(s, {}), payment('p1'))).toBe('paid')
