@@ -315,18 +315,21 @@ function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan,
     // `{ reconcile: this.reconcile }` is not the method's object: it would read `undefined` there, and decide by that.
     const self = isPlain(given) && Reflect.ownKeys(given).length === 1 ? undefined : given
     const { reconcile } = given
-    return { hold: true, reconcile: async (crashed) => awaited(await computed(reconcile, [crashed], self)) }
+    return { hold: true, reconcile: async (crashed) => checked(await computed(reconcile, [crashed], self)) }
   }
   if (given === 'retry' || given === 'hold') return { hold: given === 'hold', reconcile: undefined }
   throw configInvalid('onCrash', 'must be "retry", "hold" or { reconcile }, a function.')
 }
 
-/** A promise or an `Observable` would be stored as a result that can't be, before anybody knows what it comes to. */
-async function awaited(decision: ReconcileDecision): Promise<ReconcileDecision> {
-  const { result } = Object(decision)
-  if (Object(result) !== result) return decision
-  // Not a copy, which would lack an `error` of its class.
-  return Object.create(Object(decision), { result: { value: await resultOf(() => result), enumerable: true } })
+/** With nothing but its outcome, so that it may be copied. A promise would be stored as a result that can't be, before it has ended. */
+async function checked(decision: ReconcileDecision): Promise<ReconcileDecision> {
+  if (decision === 'retry' || decision === 'hold') return decision
+  if (typeof decision === 'object' && decision !== null && 'result' in decision !== 'error' in decision) {
+    if ('result' in decision) return { result: await resultOf(() => decision.result) }
+    // A client that answers `{ data, error }` has found nothing.
+    if (decision.error) return { error: decision.error }
+  }
+  throw configInvalid('onCrash', 'has a reconcile function that must return "retry", "hold", { result } or { error }.')
 }
 
 function codecOf(codec: Codec | undefined): Codec {

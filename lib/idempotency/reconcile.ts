@@ -60,7 +60,7 @@ async function decisionOf(attempt: Attempt, decide: Reconcile): Promise<Reconcil
   const details = (reason?: string): Details => ({ reason, ...timing.elapsed() })
   try {
     // Not by `then`, whose callbacks zone.js runs in the async context of another call.
-    const decision = checked(await runWithin(attempt.handle, async () => decide(await describe(attempt))))
+    const decision = await runWithin(attempt.handle, async () => decide(await describe(attempt)))
     claim.report('reconciled', details(typeof decision === 'string' ? decision : Object.keys(decision)[0]))
     return decision
   } catch (error) {
@@ -96,12 +96,4 @@ async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt
     signal: claim.lease.signal,
     downstreamKey: (name) => downstreamKeyOf({ record: key, epoch, name: checkedName(name) }),
   }
-}
-
-function checked(decision: ReconcileDecision): ReconcileDecision {
-  if (decision === 'retry' || decision === 'hold') return decision
-  const known = typeof decision === 'object' && decision !== null && 'result' in decision !== 'error' in decision
-  // A client that answers `{ data, error }` has found nothing.
-  if (known && ('result' in decision || decision.error)) return decision
-  throw configInvalid('onCrash', 'has a reconcile function that must return "retry", "hold", { result } or { error }.')
 }

@@ -199,8 +199,8 @@ export function countingHoles(
 }
 
 function refuseHollow(name: string, value: unknown, holder: object): unknown {
-  // As it is before `toJSON`, which those of Bluebird have. Those of Prisma are plain objects.
-  if (typeof value === 'object' && readable(() => isPromise(Reflect.get(holder, name))))
+  // As it is before `toJSON`, which those of Bluebird and Firebase have. Those of Prisma are plain objects.
+  if ((typeof value === 'object' || typeof value === 'string') && readable(() => isPromise(Reflect.get(holder, name))))
     throw new TypeError('a promise is no JSON')
   // An item takes two bytes at least.
   if (Array.isArray(value) && 2 * value.length > MAX_PLAIN_BYTES) throw new RangeError('an array is too long')

@@ -70,10 +70,13 @@ export function quietAtRelease(lock: { remainingMs(): number }, renew: () => Pro
 /** The second is what Axios throws. */
 const ABORTS: readonly unknown[] = ['AbortError', 'CanceledError']
 
-/** Not by its class: another realm has another one, and that of p-map 4 has an iterator in the place of `errors`. */
-function aggregated(error: unknown): unknown[] {
+/** Not by its class: another realm has another one. Those of p-map 4 and Bluebird have no `errors`: one is iterable, one like an array. */
+export function aggregated(error: unknown): unknown[] {
   const { name, errors = error } = Object(error)
-  return ((error instanceof AggregateError || name === 'AggregateError') && readable(() => [...errors])) || []
+  const found: unknown[] = []
+  if (error instanceof AggregateError || name === 'AggregateError')
+    readable(() => forEachItem('length' in errors ? errors : [...errors], (one) => found.push(one)))
+  return found
 }
 
 /** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */

@@ -1,7 +1,7 @@
 import { callable, MAX_LABEL_CHARS, shortText } from '../check.ts'
 import { configInvalid, isAlonceError } from '../errors.ts'
 import { callHook, type OnEvent } from '../events.ts'
-import { anyOf, comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
+import { aggregated, anyOf, comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
 import { type KeyPart, lockKey } from '../records/key.ts'
 import { obstacle } from '../records/lock-rules.ts'
 import type { AlonceRecord, Fence } from '../records/record.ts'
@@ -146,7 +146,8 @@ function isOnlyAbort(error: unknown, signal: AbortSignal, depth = 0): boolean {
 
 function partsOf(error: unknown): readonly unknown[] {
   if (isAlonceError(error)) return error.option === 'onCrash' ? [error.cause] : []
-  if (error instanceof AggregateError) return error.errors
+  const errors = aggregated(error)
+  if (errors.length > 0) return errors
   const { cause, suppressed, error: disposal } = Object(error)
   // The cause of an abort may be any reason that somebody has given.
   return suppressed && disposal ? [suppressed, disposal] : [cause].filter(comesOfAbort)

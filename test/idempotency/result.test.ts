@@ -185,6 +185,7 @@ test('I49 an array that holds a promise and itself is returned, and does not run
 
 test.each([
   ['a plain object, as a query of Prisma', {}],
+  ['one whose JSON is a text, as of Firebase', { toJSON: () => 'https://shop/ledger/1' }],
   ['one with a toJSON, as of Bluebird', { toJSON: () => ({ isFulfilled: false }) }],
 ])('I24 a promise within a result is refused though it is %s: a replay would take its work for done', (_, more) => {
   // biome-ignore lint/suspicious/noThenProperty: that is what makes it a promise

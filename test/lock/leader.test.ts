@@ -37,6 +37,11 @@ test.each([
   ['a disposal that fails after an abort', new SuppressedError(new Error('not flushed'), ABORT), 'rejected'],
   ['an abort that is its own cause', CIRCLE, 'fulfilled'],
   ['a failure beside an abort', new AggregateError([ABORT, new Error('not booked')]), 'rejected'],
+  [
+    'the same of another library',
+    Object.assign(new Error(), { name: 'AggregateError', errors: [ABORT, new Error()] }),
+    'rejected',
+  ],
   ['aborts alone', new AggregateError([ABORT, new Error('cut', { cause: ABORT })]), 'fulfilled'],
 ])('after a stop, only an abort is no failure: %s', async (_, error, status) => {
   const stop = new AbortController()

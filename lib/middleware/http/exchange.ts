@@ -87,8 +87,8 @@ function finding<A>(plan: Plan, answers: Answers<A>): Plan {
       complete: async (result, options) => handle.complete(await keptOf(result, answers, 'complete'), options).then(() => result),
     }
     const decision = await runWithin(withWriting(handle, writing), () => reconcile(crashed))
-    const isResult = typeof decision === 'object' && decision !== null && 'result' in decision
-    return isResult ? { ...decision, result: await keptOf(decision.result, answers, 'onCrash') } : decision
+    const isResult = typeof decision === 'object' && 'result' in decision
+    return isResult ? { result: await keptOf(decision.result, answers, 'onCrash') } : decision
   }
   return { ...plan, reconcile: find }
 }

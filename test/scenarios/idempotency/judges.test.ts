@@ -107,6 +107,7 @@ test('reconcile ends no hold with an Observable, whose look-up has not begun', a
 test.each([
   ['another realm, as under Jest', (abort: unknown) => runInNewContext('new AggregateError([abort])', { abort })],
   ['p-map', iterable],
+  ['Bluebird', (abort: unknown) => Object.assign(new Error(), { name: 'AggregateError', 0: abort, length: 1 })],
 ])('refusals in an AggregateError of %s are no outcome', async (_, around) => {
   const options = { ...once('pay'), key: 1, onError: 'store' } as const
   const refusals = around(AbortSignal.abort().reason)
@@ -126,4 +127,17 @@ test('reconcile ends no hold with a result beside an error that its class tells'
   await withIdempotency(options, declined).catch(String)
   await world.advance(120_000)
   await expect(withIdempotency(options, declined)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onCrash' })
+})
+
+test('nor behind HTTP with a response beside an error', async () => {
+  const world = new World()
+  const reconcile = () => ({ result: new Response('paid'), error: new Error('away') })
+  const pay = fetchIdempotency(declined, {
+    ...once('pay'),
+    store: memoryStore({ runtime: world.client() }),
+    onCrash: { reconcile },
+  })
+  await pay(post()).catch(String)
+  await world.advance(120_000)
+  await expect(pay(post())).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onCrash' })
 })
