@@ -130,7 +130,8 @@ export class FileRows implements Rows {
   #rewriteLog(): void {
     if (this.#isLogRewritten) return
     try {
-      this.#database.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+      const { busy, log } = Object(this.#database.prepare('PRAGMA wal_checkpoint(TRUNCATE)').get())
+      if (busy && log === -1) throw IN_CHECKPOINT
     } catch (error) {
       // So says a read-only file too, which is no outage. A write of nothing tells which it is.
       if (codeOf(error) === SQLITE_IOERR) this.#database.exec('DELETE FROM alonce WHERE 0')
@@ -271,6 +272,7 @@ const SQLITE_FULL = 13
 /** The first is that of a quota, or of a limit on a file's size. */
 const NO_ROOM = [SQLITE_IOERR, SQLITE_FULL]
 const ROOM_CLAIMED = new Error('The disk is nearly full, and work that has begun goes first')
+const IN_CHECKPOINT = Object.assign(new Error('Another process is making a checkpoint'), { errcode: SQLITE_BUSY })
 const codeOf = (cause: unknown): number => ((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff
 const isBusy = (cause: unknown): boolean => codeOf(cause) === SQLITE_BUSY
 

@@ -1,10 +1,11 @@
-import { spawnSync } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import fs, { chmodSync, copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { afterAll, describe, expect, test, vi } from 'vitest'
+import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { AlonceError, acquireLock, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { LockRecord, RecordKey } from '../../lib/records/record.ts'
@@ -332,18 +333,42 @@ test('while no file descriptor is free for that fsync, nothing is read', async (
   earlier.close()
 })
 
+/** The exit status of a process that reads the row `a` under Node's permissions. */
+function readWithPermissions(path: string): number | null {
+  const from = import.meta.resolve('../../lib/stores/sqlite.ts')
+  const read = `const { sqliteRows } = await import('${from}'); await sqliteRows({ path: process.argv[1] }).load('a')`
+  const flags = ['--permission', '--allow-fs-read=*', '--allow-fs-write=*', '--input-type=module']
+  return spawnSync(process.execPath, [...flags, '-e', read, path]).status
+}
+
 test('under Node’s permissions, which forbid that fsync, the first read brings the log into the file', async () => {
   const [path, copy] = [join(folder, 'permitted.db'), join(folder, 'permitted-copy.db')]
   const earlier = sqliteRows({ path })
   await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
-  const from = import.meta.resolve('../../lib/stores/sqlite.ts')
-  const read = `const { sqliteRows } = await import('${from}'); await sqliteRows({ path: process.argv[1] }).load('a')`
-  const flags = ['--permission', '--allow-fs-read=*', '--allow-fs-write=*', '--input-type=module']
-  expect(spawnSync(process.execPath, [...flags, '-e', read, path]).status).toBe(0)
+  expect(readWithPermissions(path)).toBe(0)
   copyFileSync(path, copy)
   const withoutLog = sqliteRows({ path: copy })
   expect((await withoutLog.load('a')).row).toEqual(row(1))
   for (const rows of [earlier, withoutLog]) rows.close()
+})
+
+test('there it reads nothing while another process is in its checkpoint, and may not have synced yet', async () => {
+  const path = join(folder, 'together.db')
+  const earlier = sqliteRows({ path })
+  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
+  using writer = new DatabaseSync(path)
+  using witness = new DatabaseSync(path)
+  writer.exec('BEGIN IMMEDIATE')
+  const waitForWriter = `const file = new (require('node:sqlite').DatabaseSync)(process.argv[1], { timeout: 60000 })
+    while (file.prepare('PRAGMA wal_checkpoint(TRUNCATE)').get().log === -1);`
+  const other = spawn(process.execPath, ['-e', waitForWriter, path])
+  onTestFinished(() => void other.kill('SIGKILL'))
+  await expect.poll(() => witness.prepare('PRAGMA wal_checkpoint').get(), { timeout: 30_000 }).toMatchObject({ log: -1 })
+  expect(readWithPermissions(path)).toBe(1)
+  writer.exec('ROLLBACK')
+  await once(other, 'exit')
+  expect(readWithPermissions(path)).toBe(0)
+  earlier.close()
 })
 
 test('a process that only reads neither takes room from running work nor cuts its log; its first write does', async () => {
