@@ -14,6 +14,7 @@ import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type SqliteRows, type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
 import { FileRows } from '../../lib/stores/sqlite-rows.ts'
 import { EVER } from '../support/memory-rows.ts'
+import { PATIENCE_MS } from '../support/patience.ts'
 import { World } from '../support/world.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'alonce-sqlite-'))
@@ -359,11 +360,12 @@ test('there it reads nothing while another process is in its checkpoint, and may
   using writer = new DatabaseSync(path)
   using witness = new DatabaseSync(path)
   writer.exec('BEGIN IMMEDIATE')
-  const waitForWriter = `const file = new (require('node:sqlite').DatabaseSync)(process.argv[1], { timeout: 60000 })
+  const waitForWriter = `const file = new (require('node:sqlite').DatabaseSync)(process.argv[1])
+    file.exec('PRAGMA busy_timeout = ${PATIENCE_MS}')
     while (file.prepare('PRAGMA wal_checkpoint(TRUNCATE)').get().log === -1);`
   const other = spawn(process.execPath, ['-e', waitForWriter, path])
   onTestFinished(() => void other.kill('SIGKILL'))
-  await expect.poll(() => witness.prepare('PRAGMA wal_checkpoint').get(), { timeout: 30_000 }).toMatchObject({ log: -1 })
+  await expect.poll(() => witness.prepare('PRAGMA wal_checkpoint').get()).toMatchObject({ log: -1 })
   expect(readWithPermissions(path)).toBe(1)
   writer.exec('ROLLBACK')
   await once(other, 'exit')
