@@ -167,9 +167,10 @@ function membersOf(session: number | undefined): Seen {
 /**
  * Reads the session, then waits for the line `done`. If its input ends without it, this process was killed and no longer renews the
  * lock: so the guard stops the session's groups. It kills them in a trap, because a shell that can't fork exits, and sweeps
- * until no group is new.
+ * until no group is new. It ignores signals: a supervisor may send one to all our children, and SIGKILL later to us alone.
  */
-const GUARD = `send() {
+const GUARD = `trap '' HUP INT QUIT TERM USR1 USR2
+send() {
   signal=$1 sent=" $session "
   kill -s "$signal" -- -"$session"
   while before=$sent; sweep; [ "$signal" = KILL ] && [ "$sent" != "$before" ]; do :; done

@@ -82,6 +82,14 @@ describe.skipIf(process.platform !== 'linux')('on a machine that has run short',
     expect(await laterOutput).toBe('')
   })
 
+  test('L12 the guard outlives the signals that are sent to a whole tree of processes', async () => {
+    const { guard, laterOutput } = await start(STEP)
+    await expect.poll(() => readFileSync(`/proc/${guard.pid}/stat`, 'utf8')).toContain('(sh) S')
+    for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGTERM', 'SIGUSR1', 'SIGUSR2'] as const) guard.kill(signal)
+    guard.stdin.end()
+    expect(await laterOutput).toBe('')
+  })
+
   test('L12 a guard that can’t start sleep(1) still kills the command', async () => {
     const { guard, laterOutput } = await start(STEP)
     guard.stdin.end()
