@@ -177,7 +177,7 @@ function actionOf(given: TransactItem, index: number): { action: (typeof ACTIONS
     throw configInvalid('items', `must each name a table; item ${index} has no "TableName". Is an environment variable not set?`)
   }
   if (input.ConditionExpression && !{ ...input }.ConditionExpression)
-    throw configInvalid('items', `must be plain objects: the condition of item ${index} is inherited.`)
+    throw configInvalid('items', `must be plain objects: the condition of item ${index} is inherited or hidden.`)
   const beside = { ...given, [action]: undefined }
   const unknown = misspeltIn(input) ?? misspeltIn(beside) ?? Object.keys(given).find((member) => member.includes('Expression'))
   if (unknown) throw configInvalid('items', `have an unknown "${unknown}" in item ${index}. Check its spelling.`)

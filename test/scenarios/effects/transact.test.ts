@@ -707,6 +707,14 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       /plain objects/,
     ],
     [
+      'a condition that is not enumerable, which a copy would drop',
+      (TableName) => {
+        const write = { TableName, Key: { pk: 'x', sk: 'x' } }
+        return [{ Delete: Object.defineProperty(write, 'ConditionExpression', { value: 'attribute_exists(secret)' }) }]
+      },
+      /plain objects/,
+    ],
+    [
       'a condition beside its write',
       (TableName) => [{ Delete: { TableName, Key: { pk: 'x', sk: 'x' } }, ConditionExpression: 'attribute_exists(secret)' }],
       /"ConditionExpression" in item 0/,
