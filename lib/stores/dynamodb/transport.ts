@@ -23,7 +23,7 @@ export class RequestLog {
   isBroken = false
   #hasFailedTwice = false
   #body: RawResponse['body']
-  /** The last response was not DynamoDB's, whose every one has a request id: a proxy answered, and its clock may be wrong. */
+  /** The last response was not DynamoDB's, which has a request id, and 200 for a success: a proxy answered, and its clock may be wrong. */
   isForeign = false
   /** The key was refused, which the transport tells only when it has a new one. */
   awaitsKey = false
@@ -75,8 +75,8 @@ export class RequestLog {
     this.isBroken = false
     const received = call.onAnswer()
     const { statusCode = 0, headers = {}, body } = (result.response ?? {}) as RawResponse
-    this.isForeign = header(headers, 'x-amzn-requestid') === undefined
-    const isAnswered = !this.isForeign && statusCode >= 200 && statusCode < 500 && statusCode !== 408
+    this.isForeign = header(headers, 'x-amzn-requestid') === undefined || (statusCode < 300 && statusCode !== 200)
+    const isAnswered = !this.isForeign && statusCode < 500 && statusCode !== 408
     this.#body = body
     this.#hasFailedTwice = noteHealth(body?.req, isAnswered, call)
     this.#isRefused = isAnswered && statusCode >= 300

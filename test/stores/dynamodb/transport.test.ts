@@ -124,6 +124,14 @@ describe('the store’s own client', () => {
     expect(await store.execute({ type: 'lock.release', key: lockKey('a'), owner: 'A' })).toEqual({ outcome: 'gone' })
   })
 
+  test.each([101, 204])('a write is sent again after a proxy’s %i, even with a request id', async (status) => {
+    const answers: Answer[] = [{}, { status }, {}]
+    const store = storeOver(() => answers.shift() ?? resetByPeer())
+    await store.read(lockKey('first'))
+    expect(await store.execute({ type: 'lock.release', key: lockKey('a'), owner: 'A' })).toEqual({ outcome: 'released' })
+    expect(answers).toEqual([])
+  })
+
   test('V5 a success that is not DynamoDB’s sets no clock, and grants nothing', async () => {
     const filtered: Answer = { filterDate: 'Wed, 24 Nov 2027 12:00:00 GMT' }
     const answers: Answer[] = [{}, filtered, {}]
