@@ -15,11 +15,14 @@ if (process.argv.includes('run')) for (const stream of [stdout, stderr]) Object(
 const manifest = createRequire(import.meta.url)('alonce/package.json') as { version: string }
 /** A relative one does not count (XDG Base Directory Specification): each working folder would have locks of its own. */
 const stateHome = process.env['XDG_STATE_HOME'] ?? ''
+/** Its log may be on the full disk, and it must start to make room. */
+const isServer = process.argv.slice(2).find((argument) => !argument.startsWith('-')) === 'serve'
 
 const host: CliHost = {
   env: process.env,
   // Ends when the reader of a pipe has gone, as in `alonce ls | head`. Without standard error, `alonce run` must continue.
   out: output(stdout, ({ code }) => {
+    if (isServer) return void stderr.write(`Standard output can't be written (${code}). The server goes on.\n`)
     if (code === 'EPIPE') process.exit()
     stderr.write(`Standard output can't be written (${code}). What the command has changed stays changed.\n`)
     process.exit(STATUS.failed)

@@ -2,7 +2,7 @@ import { readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'n
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { leaderFirst, member, pay, statusOf, three } from './cluster.ts'
-import { alonce, killed, newFolder, patientStore } from './running.ts'
+import { alonce, killed, newFolder, patientStore, serving, started } from './running.ts'
 
 const preloading = (code: string) => ({ NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(code)}` })
 
@@ -89,6 +89,16 @@ test.runIf(process.platform === 'linux')('a recovery without room leaves no part
   const recover = () => alonce(['recover', '--data', a.data, '--accept-loss'])
   expect((await recover()).err).toMatch(/No room/)
   expect(await recover()).toMatchObject({ status: 0 })
+})
+
+// Needs /dev/full.
+test.runIf(process.platform === 'linux')('a server whose standard output is on a full disk serves all the same', async () => {
+  const full = preloading(`import { closeSync, openSync } from 'node:fs'; closeSync(1); openSync('/dev/full', 'w')`)
+  const { address } = await serving().then(async (first) => killed(first.running).then(() => first))
+  const running = await started(['serve', '--data', newFolder(), '--listen', address], full)
+  await pay(patientStore(address), 'first')
+  running.signal('SIGTERM')
+  expect(await running.ended()).toMatchObject({ status: 0, err: expect.stringContaining('ENOSPC') })
 })
 
 /** `recover` opens its backup when it has given up the folder's seat, and removes it last. */

@@ -9,7 +9,13 @@ export async function createFolder(directory: string): Promise<void> {
   const path = resolve(directory)
   // If it exists, its creator may have been killed before the sync.
   const topmost = (await mkdir(path, { recursive: true })) ?? path
-  for (let folder = path; folder !== dirname(topmost); folder = dirname(folder)) await syncFolder(dirname(folder))
+  for (let folder = path; folder !== dirname(topmost); folder = dirname(folder)) {
+    await syncFolder(dirname(folder)).catch((cause) => {
+      if (cause.code !== 'EACCES') throw cause
+      const message = `${dirname(folder)} can't be synced, so a power cut might take the folder in it away. Let this user list it.`
+      throw new LogFailure('LOG_FAILED', message, { cause })
+    })
+  }
 }
 
 /** Opening for reading is enough to sync a directory. */

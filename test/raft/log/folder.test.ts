@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { chmodSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import type * as Files from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { Worker } from 'node:worker_threads'
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
@@ -86,6 +86,15 @@ test('R3 who may only read the file `lock` does not get the folder: SQLite would
   chmodSync(root, 0o755)
   chmodSync(join(folder, 'lock'), 0o444)
   expect(await lockIn(await started('if (process.getuid() === 0) process.setuid(65534);'))).toBe('LOG_FAILED')
+})
+
+test('R22 a folder whose parent can’t be listed, and so not synced, is refused with that reason', async () => {
+  await lockHere()
+  chmodSync(root, 0o755)
+  chmodSync(dirname(folder), 0o311)
+  const said = await lockIn(await started('if (process.getuid() === 0) process.setuid(65534);'))
+  chmodSync(dirname(folder), 0o755)
+  expect(said).toBe('LOG_FAILED')
 })
 
 test('R3 the lock needs no room on the disk', async () => {
