@@ -407,6 +407,7 @@ test('a wrong option is told at construction', () => {
     'vfs=unix-none',
     'vfs=win32%2Dnone',
     'vfs=unix-dotfile',
+    'vfs=unix-flock',
   ])
     expect(optionOf({ path: `file:${join(folder, 'a.db')}?${query}` })).toMatch(/^path: .*locks off/)
   expect(optionOf({ path: `file:${join(folder, 'a.db')}?nolock=0` })).toBeUndefined()

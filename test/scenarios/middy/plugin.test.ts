@@ -142,6 +142,15 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
     expect(await s.call(chain(s, {}), payment('p1'))).toBe('paid')
   })
 
+  test('I32 an inner `after` that empties the response and sets an error has failed, even if it answers', async () => {
+    const s = await open(host)
+    const run = vi.fn(async () => 'paid')
+    const after = (request: object) => Object.assign(request, { response: undefined, error: new Error('invalid') }) && 'sorry'
+    expect(await s.call(chain(s, { inner: { after }, run }), payment('p1'))).toBe('sorry')
+    expect(await s.call(chain(s, { run }), payment('p1'))).toBe('paid')
+    expect(run).toHaveBeenCalledTimes(2)
+  })
+
   test.each(['error', 'response'])('I32 a failure is seen though a middleware has deleted the %s before', async (name) => {
     const s = await open(host)
     const inner = { before: (request: object) => void Reflect.deleteProperty(request, name), onError: () => 'forgiven' }
