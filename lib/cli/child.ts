@@ -1,5 +1,6 @@
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
+import type { Socket } from 'node:net'
 import { constants } from 'node:os'
 import { readable } from '../check.ts'
 import { type Runtime, sleep } from '../runtime.ts'
@@ -29,10 +30,11 @@ export class Child {
   readonly #options: ChildOptions
   /** `undefined`: the system has refused it at once. */
   readonly #process: ChildProcess | undefined
-  readonly #guard: ChildProcess | undefined
+  /** The guard's input. */
+  readonly #guard: Socket | undefined
   readonly #ended: Promise<number>
+  readonly #told = new Set<string>()
   #stopping: Promise<void> | undefined
-  #hasAskedGuard = false
 
   constructor(options: ChildOptions) {
     this.#options = options
@@ -41,8 +43,8 @@ export class Child {
     this.#guard = WINDOWS ? undefined : startGuard(options)
     const child = readable(() => spawn(command, args, { stdio: 'inherit', env, detached: !WINDOWS, windowsHide: true }))
     this.#process = child
-    if (child?.pid === undefined) this.#guard?.stdin?.end()
-    else this.#guard?.stdin?.write(`${child.pid}\n`)
+    if (child?.pid === undefined) this.#guard?.end()
+    else this.#guard?.write(`${child.pid}\n`)
     this.#ended = new Promise((resolve) => {
       if (!child) return resolve(STATUS.notExecutable)
       child.once('error', (error: NodeJS.ErrnoException) => {
@@ -59,16 +61,18 @@ export class Child {
   /** Waits for the command, and for its whole session: what a script has started with `&` is part of the job. @returns the exit status */
   async ended(): Promise<number> {
     const status = await this.#ended
-    while (!WINDOWS && this.#stopping === undefined && this.#isAlive())
+    while (!WINDOWS && this.#stopping === undefined && this.#isAlive()) {
+      this.#tellOnce('leave')
       await sleep(this.#options.runtime.timer, LEFT_RUNNING_POLL_MS)
+    }
     await this.#stopping
-    this.#guard?.stdin?.end('done\n')
+    this.#guard?.end('done\n')
     return status
   }
 
   /** Should this process be killed from now on, the guard gives no grace of its own. */
   useUpLastGrace(): void {
-    this.#guard?.stdin?.write('late\n')
+    this.#guard?.write('late\n')
   }
 
   /** Only to the command itself: its steps would die of a signal that they do not expect. */
@@ -90,6 +94,7 @@ export class Child {
   async #stop(signal: NodeJS.Signals): Promise<void> {
     const { runtime, graceMs } = this.#options
     const until = runtime.clock.monotonic() + graceMs
+    this.#tellOnce('leave')
     this.#send(signal)
     while (this.#isAlive()) {
       // A step of another user does not get it: the lock is kept until that one has ended by itself.
@@ -110,15 +115,16 @@ export class Child {
     const pid = this.#process?.pid
     if (pid === undefined) return false
     const { members, isBlind } = membersOf(pid)
-    if (isBlind && signal === 'SIGKILL') this.#killThroughGuard()
+    // It has file descriptors of its own.
+    if (isBlind && signal === 'SIGKILL') this.#tellOnce('kill')
     const groups = new Set([pid, ...members.map(({ group }) => group)])
     return [...groups].map((group) => signalGroup(group, signal)).includes(true)
   }
 
-  /** It has file descriptors of its own. Only once: it is slower than we look, and would fall behind. */
-  #killThroughGuard(): void {
-    if (!this.#hasAskedGuard) this.#guard?.stdin?.write('kill\n')
-    this.#hasAskedGuard = true
+  /** The guard is slower than we look, and would fall behind. */
+  #tellOnce(line: 'kill' | 'leave'): void {
+    if (!this.#told.has(line)) this.#guard?.write(`${line}\n`)
+    this.#told.add(line)
   }
 }
 
@@ -168,8 +174,11 @@ function membersOf(session: number | undefined): Seen {
  * Reads the session, then waits for the line `done`. If its input ends without it, this process was killed and no longer renews the
  * lock: so the guard stops the session's groups. It kills them in a trap, because a shell that can't fork exits, and sweeps
  * until no group is new. It ignores signals: a supervisor may send one to all our children, and SIGKILL later to us alone.
+ *
+ * Others, such as pm2, kill our whole tree of processes, and miss the steps whose parent has ended. So when a stop begins, or the command has
+ * ended before its steps, the guard leaves the tree. Not always: in a container without an init, each run would leave a zombie.
  */
-const GUARD = `trap '' HUP INT QUIT TERM USR1 USR2
+const GUARD = `trap '' HUP INT QUIT ABRT PIPE ALRM TERM USR1 USR2
 send() {
   signal=$1 sent=" $session "
   kill -s "$signal" -- -"$session"
@@ -181,21 +190,27 @@ sweep() {
       case $sent in *" $3 "*) ;; *) sent="$sent $3 "; kill -s "$signal" -- -"$3" ;; esac
   done
 }
-read session || exit
+watch() {
+  while read line <&3; do
+    case $line in late) grace=0 ;; kill) send KILL ;; leave) command eval 'watch &' && exit ;; *) exit ;; esac
+  done
+  trap 'send KILL' EXIT
+  send TERM; sleep "$grace"; exit
+}
+read session <&3 || exit
 grace=$1
-while read line; do case $line in late) grace=0 ;; kill) send KILL ;; *) exit ;; esac; done
-trap 'send KILL' EXIT
-send TERM; sleep "$grace"`
+watch`
 
 /** Starts a shell that stops the command if this process is killed. A process can't catch its own SIGKILL. */
-function startGuard({ lastGraceMs, env }: ChildOptions): ChildProcess {
+function startGuard({ lastGraceMs, env }: ChildOptions): Socket | undefined {
   // Without our name, so that `pkill -f alonce` leaves it.
   const args = ['-c', GUARD, 'guard', String(Math.floor(lastGraceMs / 1000))]
+  // Not its standard input, which Node closes when the guard leaves.
+  const stdio: StdioOptions = ['ignore', 'ignore', 'ignore', 'pipe']
   // Without our environment: with TMOUT, bash would end its `read` and take that for our death.
-  const guard = spawn('/bin/sh', args, { env: { PATH: env['PATH'] }, stdio: ['pipe', 'ignore', 'ignore'], detached: true })
+  const guard = spawn('/bin/sh', args, { env: { PATH: env['PATH'] }, stdio, detached: true })
   // Without a shell there is no guard. The fence still protects what the command writes.
   guard.once('error', () => undefined)
-  guard.stdin?.once('error', () => undefined)
   guard.unref()
-  return guard
+  return (guard.stdio?.[3] as Socket | undefined)?.on('error', () => undefined).unref()
 }

@@ -1,6 +1,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
+import type { Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { assert, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { Child } from '../../lib/cli/child.ts'
@@ -46,6 +47,7 @@ describe.skipIf(process.platform !== 'linux')('on a machine that has run short',
       const one = real.spawn('prlimit', [...limits, command, ...args], {
         detached: true,
         cwd: '/',
+        stdio: ['pipe', 'pipe', 'pipe', 'pipe'],
         uid: process.getuid?.() || NOBODY,
       })
       started.push(one)
@@ -56,7 +58,7 @@ describe.skipIf(process.platform !== 'linux')('on a machine that has run short',
     const [guard, job] = started
     assert(guard && job)
     await once(job.stdout, 'data')
-    return { child, guard, laterOutput: text(job.stdout) }
+    return { child, guard, die: () => (guard.stdio[3] as Socket).end(), laterOutput: text(job.stdout) }
   }
 
   test.each([
@@ -77,22 +79,22 @@ describe.skipIf(process.platform !== 'linux')('on a machine that has run short',
   test('L12 the guard also kills the groups that begin while it looks for them', async () => {
     const step = 'timeout 60 sh -c "sleep 30; echo survived"'
     const dispatcher = `trap : TERM; echo up; for i in $(seq 300); do ${step} & sleep 0.001; done`
-    const { guard, laterOutput } = await start(`timeout 60 sh -c '${dispatcher}'; true`)
-    guard.stdin.end()
+    const { die, laterOutput } = await start(`timeout 60 sh -c '${dispatcher}'; true`)
+    die()
     expect(await laterOutput).toBe('')
   })
 
   test('L12 the guard outlives the signals that are sent to a whole tree of processes', async () => {
-    const { guard, laterOutput } = await start(STEP)
+    const { guard, die, laterOutput } = await start(STEP)
     await expect.poll(() => readFileSync(`/proc/${guard.pid}/stat`, 'utf8')).toContain('(sh) S')
-    for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGTERM', 'SIGUSR1', 'SIGUSR2'] as const) guard.kill(signal)
-    guard.stdin.end()
+    for (const name of ['HUP', 'INT', 'QUIT', 'ABRT', 'PIPE', 'ALRM', 'TERM', 'USR1', 'USR2'] as const) guard.kill(`SIG${name}`)
+    die()
     expect(await laterOutput).toBe('')
   })
 
   test('L12 a guard that can’t start sleep(1) still kills the command', async () => {
-    const { guard, laterOutput } = await start(STEP)
-    guard.stdin.end()
+    const { die, laterOutput } = await start(STEP)
+    die()
     expect(await laterOutput).toBe('')
   })
 })

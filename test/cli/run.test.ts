@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { constants, readFileSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
@@ -234,6 +235,21 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     }
     for (const name of ['https://example.com:8443/@ann', 'vacuum-postgres://app@db/shop', 'draft://ann@example.com'])
       expect((await cli.run('run', name, '--', 'true')).status, name).toBe(0)
+  })
+
+  test.each([
+    ['after a signal that its step ignores, as pm2 does', 'wait $!', 'SIGINT'],
+    ['when the script has ended before its step', 'true', undefined],
+  ] as const)('L12 the job is stopped if the whole tree of processes is killed %s', async (_when, end, signal) => {
+    const cli = await newCli()
+    const step = '(trap "" INT; echo "up $PPID"; sleep 60; echo survived) &'
+    const running = cli.start('run', 'job', '--grace', '1h', '--', 'sh', '-c', `${step} ${end}`)
+    const [, pid = ''] = await running.prints(/up (\d+)/)
+    if (signal) running.signal(signal)
+    // Then the tree is this one process.
+    await expect.poll(() => spawnSync('pgrep', ['-P', pid]).status).toBe(1)
+    running.signal('SIGKILL')
+    expect((await running.ended()).out).not.toContain('survived')
   })
 
   // Needs /proc.
