@@ -130,8 +130,9 @@ export class FileRows implements Rows {
   #rewriteLog(): void {
     if (this.#isLogRewritten) return
     try {
-      const { busy, log } = Object(this.#database.prepare('PRAGMA wal_checkpoint(TRUNCATE)').get())
-      if (busy && log === -1) throw IN_CHECKPOINT
+      const { busy } = Object(this.#database.prepare('PRAGMA wal_checkpoint(TRUNCATE)').get())
+      // A reader, or another's checkpoint, may have kept this one from syncing anything.
+      this.#isLogSynced ||= !busy
     } catch (error) {
       // So says a read-only file too, which is no outage. A write of nothing tells which it is.
       if (codeOf(error) === SQLITE_IOERR) this.#database.exec('DELETE FROM alonce WHERE 0')
@@ -145,17 +146,26 @@ export class FileRows implements Rows {
    * takes the room of running work. SQLite has no locks on this file, which closing it would end.
    */
   #syncLog(): void {
-    if (this.#isLogSynced || this.#isLogRewritten) return
+    if (this.#isLogSynced) return
     const { file } = this.#database.prepare('PRAGMA database_list').get() as { readonly file: string }
     try {
       if (file) syncFile(`${file}-wal`)
     } catch (error) {
       const { code } = Object(error)
-      // Node's permissions forbid every fsync but SQLite's own.
-      if (code === 'ERR_ACCESS_DENIED') this.#rewriteLog()
+      if (code === 'ERR_ACCESS_DENIED') this.#syncByCommit()
       else if (code !== 'ENOENT') throw error
     }
     this.#isLogSynced = true
+  }
+
+  /** Node's permissions forbid every fsync but SQLite's own. */
+  #syncByCommit(): void {
+    try {
+      this.#database.exec(`BEGIN IMMEDIATE; REPLACE INTO alonce VALUES ('', 0, '', 0); DELETE FROM alonce WHERE key = ''; COMMIT`)
+    } catch (error) {
+      rollBack(this.#database)
+      throw error
+    }
   }
 
   /** SQLite makes a checkpoint only after a commit: a log that has no room for one would stay full. */
@@ -187,7 +197,7 @@ export class FileRows implements Rows {
       if (!waits || !this.#statements) this.#database.exec(`PRAGMA busy_timeout = ${waits ? BUSY_MS : 0}`)
       this.#statements ??= prepared(this.#database)
       if (begin !== 'BEGIN') this.#rewriteLog()
-      else this.#syncLog()
+      this.#syncLog()
       this.#database.exec(begin)
       if (begin !== 'BEGIN') [this.#vainWaits, this.#dataVersion] = [0, undefined]
       try {
@@ -272,7 +282,6 @@ const SQLITE_FULL = 13
 /** The first is that of a quota, or of a limit on a file's size. */
 const NO_ROOM = [SQLITE_IOERR, SQLITE_FULL]
 const ROOM_CLAIMED = new Error('The disk is nearly full, and work that has begun goes first')
-const IN_CHECKPOINT = Object.assign(new Error('Another process is making a checkpoint'), { errcode: SQLITE_BUSY })
 const codeOf = (cause: unknown): number => ((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff
 const isBusy = (cause: unknown): boolean => codeOf(cause) === SQLITE_BUSY
 

@@ -1,11 +1,10 @@
-import { spawn, spawnSync } from 'node:child_process'
-import { once } from 'node:events'
+import { spawnSync } from 'node:child_process'
 import fs, { chmodSync, copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest'
+import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceError, acquireLock, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { LockRecord, RecordKey } from '../../lib/records/record.ts'
@@ -14,7 +13,6 @@ import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type SqliteRows, type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
 import { FileRows } from '../../lib/stores/sqlite-rows.ts'
 import { EVER } from '../support/memory-rows.ts'
-import { PATIENCE_MS } from '../support/patience.ts'
 import { World } from '../support/world.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'alonce-sqlite-'))
@@ -277,6 +275,30 @@ test('the log is synced before the first read: its writer may have been killed b
   for (const rows of [earlier, later]) rows.close()
 })
 
+test('and before a first write that only finds a row, if a backup keeps the checkpoint from syncing it', async () => {
+  const path = join(folder, 'backup.db')
+  const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
+  await earlier.load('a')
+  using backup = new DatabaseSync(path)
+  backup.exec('PRAGMA wal_checkpoint(TRUNCATE); BEGIN; SELECT * FROM alonce')
+  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
+  const fsync = vi.spyOn(fs, 'fsyncSync')
+  syncBuiltinESMExports()
+  const answers = [(await later.swap('a', undefined, { ...row(2), untilMs: EVER })).row, fsync.mock.calls.length]
+  fsync.mockRestore()
+  syncBuiltinESMExports()
+  expect(answers).toEqual([row(1), 1])
+  for (const rows of [earlier, later]) rows.close()
+})
+
+test('a first write does not insist on a checkpoint of its own: during a backup, processes would wait for each other’s', async () => {
+  using database = new DatabaseSync(join(folder, 'herd.db'))
+  const inOthers = 'SELECT 1 AS busy, -1 AS log, -1 AS checkpointed'
+  const prepare = (sql: string) => database.prepare(sql.includes('wal_checkpoint') ? inOthers : sql)
+  const rows = new FileRows({ prepare, exec: (sql) => database.exec(sql), close: () => undefined })
+  expect(await rows.swap('a', undefined, { ...row(1), untilMs: EVER })).toMatchObject({ applied: true })
+})
+
 test.each(['EIO', 'EROFS', 'UNKNOWN'])('after %s of that fsync, the read fails, and the next one syncs', async (code) => {
   const path = join(folder, `${code}.db`)
   const [earlier, later] = [sqliteRows({ path }), sqliteRows({ path })]
@@ -342,34 +364,18 @@ function readWithPermissions(path: string): number | null {
   return spawnSync(process.execPath, [...flags, '-e', read, path]).status
 }
 
-test('under Node’s permissions, which forbid that fsync, the first read brings the log into the file', async () => {
-  const [path, copy] = [join(folder, 'permitted.db'), join(folder, 'permitted-copy.db')]
+test('under Node’s permissions, which forbid that fsync, the first read commits to the log, or reads nothing', async () => {
+  const path = join(folder, 'permitted.db')
   const earlier = sqliteRows({ path })
   await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
-  expect(readWithPermissions(path)).toBe(0)
-  copyFileSync(path, copy)
-  const withoutLog = sqliteRows({ path: copy })
-  expect((await withoutLog.load('a')).row).toEqual(row(1))
-  for (const rows of [earlier, withoutLog]) rows.close()
-})
-
-test('there it reads nothing while another process is in its checkpoint, and may not have synced yet', async () => {
-  const path = join(folder, 'together.db')
-  const earlier = sqliteRows({ path })
-  await earlier.swap('a', undefined, { ...row(1), untilMs: EVER })
-  using writer = new DatabaseSync(path)
-  using witness = new DatabaseSync(path)
-  writer.exec('BEGIN IMMEDIATE')
-  const waitForWriter = `const file = new (require('node:sqlite').DatabaseSync)(process.argv[1])
-    file.exec('PRAGMA busy_timeout = ${PATIENCE_MS}')
-    while (file.prepare('PRAGMA wal_checkpoint(TRUNCATE)').get().log === -1);`
-  const other = spawn(process.execPath, ['-e', waitForWriter, path])
-  onTestFinished(() => void other.kill('SIGKILL'))
-  await expect.poll(() => witness.prepare('PRAGMA wal_checkpoint').get()).toMatchObject({ log: -1 })
+  using other = new DatabaseSync(path)
+  other.exec('BEGIN IMMEDIATE')
   expect(readWithPermissions(path)).toBe(1)
-  writer.exec('ROLLBACK')
-  await once(other, 'exit')
+  other.exec('ROLLBACK')
+  const { size } = statSync(`${path}-wal`)
   expect(readWithPermissions(path)).toBe(0)
+  expect(statSync(`${path}-wal`).size).toBeGreaterThan(size)
+  expect(other.prepare('SELECT key FROM alonce').all()).toEqual([{ key: 'a' }])
   earlier.close()
 })
 
