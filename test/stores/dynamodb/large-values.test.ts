@@ -247,6 +247,17 @@ describe.skipIf(dynamodbMissing)('checkpoints on DynamoDB', () => {
     },
   )
 
+  test('under a hold one lasts for 431 days from its attempt, as the pages for operators say', async () => {
+    const { world, shared, store } = await stage()
+    const fromMs = store.now().latest
+    const failing = withIdempotency({ store, operation: 'export', key: 1, onCrash: 'hold' }, ({ checkpoint }) =>
+      checkpoint('step', () => 'x'.repeat(257)).then(() => Promise.reject(new Error('down'))),
+    )
+    await expect(world.run(failing)).rejects.toThrow('down')
+    const items = await shared.items(onceKey('export', { key: 1 }))
+    expect((1000 * Number(partOf(items)?.['ttl']?.N) - fromMs) / DAY).toBeCloseTo(431, 1)
+  })
+
   test('one of 256 bytes lies in the head', async () => {
     const { shared, store } = await stage()
     await begin(store, 'A')
