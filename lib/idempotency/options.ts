@@ -326,8 +326,9 @@ async function checked(decision: ReconcileDecision): Promise<ReconcileDecision> 
   if (decision === 'retry' || decision === 'hold') return decision
   if (typeof decision === 'object' && decision !== null && 'result' in decision !== 'error' in decision) {
     if ('result' in decision) return { result: await resultOf(() => decision.result) }
+    const error = await decision.error
     // A client that answers `{ data, error }` has found nothing.
-    if (decision.error) return { error: decision.error }
+    if (error) return { error }
   }
   throw configInvalid('onCrash', 'has a reconcile function that must return "retry", "hold", { result } or { error }.')
 }

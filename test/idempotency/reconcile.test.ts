@@ -188,3 +188,17 @@ test.each([401, 429])('I11 a response of %i does not lift the hold of an earlier
   expect([await later(post), await later(post), await later(post)]).toMatchObject([{ status: 500 }, { status }, { status: 201 }])
   expect(reconcile).toHaveBeenCalledTimes(2)
 })
+
+test.each([
+  ['fails', () => Promise.reject(new Error('time-out')), { code: 'OUTCOME_UNCERTAIN' }, 'paid'],
+  ['finds nothing', async () => undefined, { code: 'CONFIG_INVALID' }, 'paid'],
+  ['finds a refusal', async () => new Error('declined'), { message: 'declined' }, expect.objectContaining({ name: 'Error' })],
+])('a promise as the error of a decision is waited for: one that %s', async (_what, lookUp, first, second) => {
+  const { options, later } = setUp(undefined)
+  const decisions = [() => ({ error: lookUp() })]
+  const onCrash = { reconcile: () => decisions.shift()?.() ?? { result: 'paid' } }
+  const pay = () => withIdempotency({ ...options, onCrash, key: 1 }, charge)
+  await later(pay)
+  expect(await later(pay)).toMatchObject(first)
+  expect(await later(pay)).toEqual(second)
+})
