@@ -150,7 +150,7 @@ function watch(request: MiddyRequest, turn: Turn): void {
     const error = unwrap(value)
     if (isMiddysTimeout(error)) trace.timedOut = true
     // A middleware that clears the error has handled it; the handler has failed all the same.
-    if (trace.failure ? error : trace.isEmptied) trace.failure = { error }
+    if (trace.failure || isBlind(request) ? error : trace.isEmptied) trace.failure = { error }
     return error
   }
   const onResponse = (value: unknown): unknown => {
@@ -164,17 +164,24 @@ function watch(request: MiddyRequest, turn: Turn): void {
   // Each again before middy assigns it: a middleware may have deleted it.
   const listen = (name: 'response' | 'error', onSet: typeof unwrap): void =>
     define(request, name, { initial: request[name], onSet })
-  listen('response', onResponse)
+  const listenToBoth = (): void => {
+    listen('response', onResponse)
+    listen('error', onError)
+  }
+  listenToBoth()
   define(request, 'event', {
     initial: request.event,
     onGet: () => {
       if (!turn.handlerIsNext) return
       turn.handlerIsNext = false
       Object.assign(trace, { handlerCalled: true, isEmptied: false, failure: undefined })
-      listen('response', onResponse)
+      listenToBoth()
     },
   })
 }
+
+/** A middleware has deleted the response, and with it our watch: then every error counts. */
+const isBlind = (request: MiddyRequest): boolean => !Object.getOwnPropertyDescriptor(request, 'response')?.set
 
 /** At the request's very end: how did the code end that something is still held for? */
 function endingOf(request: MiddyRequest): Ending {
@@ -184,5 +191,5 @@ function endingOf(request: MiddyRequest): Ending {
   if (failure) return { as: 'threw', error: failure.error }
   if (trace?.handlerCalled) return { as: 'returned', value: request.response }
   // Two witnesses, because a user's own `beforeHandler` may have taken the place of ours.
-  return trace && !trace.answered ? { as: 'never-ran' } : { as: 'unknown' }
+  return trace && !trace.answered && !isBlind(request) ? { as: 'never-ran' } : { as: 'unknown' }
 }

@@ -151,6 +151,26 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
     expect(run).toHaveBeenCalledTimes(2)
   })
 
+  test('I32 a failure is seen though an `after` has deleted the response first', async () => {
+    const s = await open(host)
+    const after = (request: object) => Reflect.deleteProperty(request, 'response') && Promise.reject(new Error('no commit'))
+    const failing = chain(s, { inner: { after, onError: () => 'sorry' } })
+    expect(await s.call(failing, payment('p1'))).toBe('sorry')
+    expect(await s.call(chain(s, {}), payment('p1'))).toBe('paid')
+  })
+
+  test('I32 nothing is given back after a middleware has made event and response anew: the handler may have run', async () => {
+    const s = await open(host)
+    const before = (request: { event?: unknown; response?: unknown }) => {
+      const { event } = request
+      delete request.event
+      delete request.response
+      request.event = event
+    }
+    expect(await s.call(chain(s, { inner: { before, after: () => 'replaced' } }), payment('p1'))).toBe('replaced')
+    expect(s.app.named('abandoned')).toEqual([])
+  })
+
   test.each(['error', 'response'])('I32 a failure is seen though a middleware has deleted the %s before', async (name) => {
     const s = await open(host)
     const inner = { before: (request: object) => void Reflect.deleteProperty(request, name), onError: () => 'forgiven' }
