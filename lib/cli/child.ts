@@ -1,5 +1,5 @@
 import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { constants } from 'node:os'
 import { readable } from '../check.ts'
@@ -18,6 +18,7 @@ export interface ChildOptions {
 }
 
 const WINDOWS = process.platform === 'win32'
+const SHELL = '/bin/sh'
 const POLL_MS = 50
 const MAX_LOOKS = 100
 const LEFT_RUNNING_POLL_MS = 250
@@ -40,8 +41,11 @@ export class Child {
     this.#options = options
     const { command, args, env } = options
     // The guard must run before the command does.
-    this.#guard = WINDOWS ? undefined : startGuard(options)
-    const child = readable(() => spawn(command, args, { stdio: 'inherit', env, detached: !WINDOWS, windowsHide: true }))
+    this.#guard = WINDOWS ? undefined : readable(() => startGuard(options))
+    // Without a shell there is no guard. The fence still protects what the command writes.
+    const mayStart = WINDOWS || this.#guard || !existsSync(SHELL)
+    const start = (): ChildProcess => spawn(command, args, { stdio: 'inherit', env, detached: !WINDOWS, windowsHide: true })
+    const child = mayStart ? readable(start) : undefined
     this.#process = child
     if (child?.pid === undefined) this.#guard?.end()
     else this.#guard?.write(`${child.pid}\n`)
@@ -208,9 +212,9 @@ function startGuard({ lastGraceMs, env }: ChildOptions): Socket | undefined {
   // Not its standard input, which Node closes when the guard leaves.
   const stdio: StdioOptions = ['ignore', 'ignore', 'ignore', 'pipe']
   // Without our environment: with TMOUT, bash would end its `read` and take that for our death.
-  const guard = spawn('/bin/sh', args, { env: { PATH: env['PATH'] }, stdio, detached: true })
-  // Without a shell there is no guard. The fence still protects what the command writes.
+  const guard = spawn(SHELL, args, { env: { PATH: env['PATH'] }, stdio, detached: true })
   guard.once('error', () => undefined)
+  if (guard.pid === undefined) return undefined
   guard.unref()
-  return (guard.stdio?.[3] as Socket | undefined)?.on('error', () => undefined).unref()
+  return (guard.stdio[3] as Socket).on('error', () => undefined).unref()
 }

@@ -1,4 +1,4 @@
-import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
+import { ChildProcess, type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import type { Socket } from 'node:net'
@@ -31,6 +31,15 @@ test('L1 a job does not count as ended while no file descriptor is left to look 
   const runtime: Runtime = { ...systemRuntime, timer: { after: (_ms, action) => systemRuntime.timer.after(0, action) } }
   await new Child({ command: 'true', args: [], env: process.env, graceMs: 0, lastGraceMs: 0, runtime }).ended()
   expect(failures).toBeLessThan(0)
+})
+
+test.each([
+  ['throws', () => assert.fail('spawn ENOMEM')],
+  ['gives no process', () => new ChildProcess()],
+])('L12 no job starts without its guard: spawn %s', async (_what, failing) => {
+  vi.mocked(spawn).mockImplementationOnce(failing)
+  const child = new Child({ command: 'true', args: [], env: process.env, graceMs: 0, lastGraceMs: 0, runtime: systemRuntime })
+  expect([await child.ended(), child.hasStarted]).toEqual([126, false])
 })
 
 // Needs /proc, timeout(1) and prlimit(1).
