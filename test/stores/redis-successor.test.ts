@@ -33,20 +33,3 @@ test('a connection that has lost its login gives way to a new one', async () => 
   await setImmediate()
   expect(await client.sendCommand(['PING'])).toBe('PONG')
 })
-
-test('a connection on which one answer trickles gives way after five time-outs, though no answer ends', async () => {
-  let nowMs = 0
-  using _ = vi.spyOn(performance, 'now').mockImplementation(() => nowMs)
-  const answers = [() => new Promise(() => undefined), async () => 'PONG']
-  const { client } = followingPrimary(
-    () => ({ client: { sendCommand: answers.shift() as never }, close: async () => undefined }),
-    1000,
-  )
-  const answerAt = (ms: number) => {
-    nowMs = ms
-    return Promise.race([client.sendCommand(['PING']), setImmediate('none')])
-  }
-  // The pause before the first request does not count.
-  for (const ms of [60_000, 62_000, 64_000, 64_500, 65_500]) expect(await answerAt(ms)).toBe('none')
-  expect(await answerAt(65_600)).toBe('PONG')
-})

@@ -29,8 +29,6 @@ class Successors implements NodeRedis {
   #current: Connection
   #tryAtMs = Number.NEGATIVE_INFINITY
   #lateSinceMs = Number.POSITIVE_INFINITY
-  /** Since when requests have been under way on the current one, and none has ended. */
-  #silentSinceMs = 0
   #isClosed = false
 
   constructor(connect: () => Connection, timeoutMs: number) {
@@ -43,9 +41,6 @@ class Successors implements NodeRedis {
     const [asked, sentAtMs] = [this.#current, systemClock.monotonic()]
     // A script's key: the user may have no right to another one.
     const [, , , key = ''] = parts
-    if (!this.#busy.get(asked)) this.#silentSinceMs = sentAtMs
-    // An answer that trickles is never late, and ends no connection for silence.
-    else if (sentAtMs - this.#silentSinceMs > LATE_PATIENCE * this.#timeoutMs) void this.#tryAnother(key, this.#timeoutMs)
     this.#count(asked, 1)
     try {
       const answer = await asked.client.sendCommand(parts)
@@ -55,7 +50,6 @@ class Successors implements NodeRedis {
       if (asked === this.#current && SICK.test(Object(error).message)) void this.#tryAnother(key, Number.POSITIVE_INFINITY)
       throw error
     } finally {
-      if (asked === this.#current) this.#silentSinceMs = systemClock.monotonic()
       this.#count(asked, -1)
     }
   }
