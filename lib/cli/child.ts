@@ -176,8 +176,8 @@ function membersOf(session: number | undefined): Seen {
 
 /**
  * Reads the session, then waits for the line `done`. If its input ends without it, this process was killed and no longer renews the
- * lock: so the guard stops the session's groups. It kills them in a trap, because a shell that can't fork exits, and sweeps
- * until no group is new. It ignores signals: a supervisor may send one to all our children, and SIGKILL later to us alone.
+ * lock: so the guard stops the session's groups. It listens on and kills them in a trap, because a shell that can't fork exits, and
+ * sweeps until no group is new. It ignores signals: a supervisor may send one to all our children, and SIGKILL later to us alone.
  *
  * Others, such as pm2, kill our whole tree of processes, and miss the steps whose parent has ended. So when a stop begins, or the command has
  * ended before its steps, the guard leaves the tree. Not always: in a container without an init, each run would leave a zombie.
@@ -194,12 +194,15 @@ sweep() {
       case $sent in *" $3 "*) ;; *) sent="$sent $3 "; kill -s "$signal" -- -"$3" ;; esac
   done
 }
-watch() {
+listen() {
   while read line <&3; do
-    case $line in late) grace=0 ;; kill) send KILL ;; leave) command eval 'watch &' && exit ;; *) exit ;; esac
+    case $line in late) grace=0 ;; kill) send KILL ;; leave) watch & quit ;; *) quit ;; esac
   done
-  trap 'send KILL' EXIT
-  send TERM; sleep "$grace"; exit
+}
+quit() { trap - EXIT; exit; }
+watch() {
+  trap 'listen; send KILL' EXIT
+  listen; send TERM; sleep "$grace"; exit
 }
 read session <&3 || exit
 grace=$1

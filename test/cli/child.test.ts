@@ -48,12 +48,12 @@ describe.skipIf(process.platform !== 'linux')('on a machine that has run short',
   const STEP = 'trap "" TERM; echo up; sleep 30; echo survived'
 
   /** Real processes, and not root's: root may exceed any limit. The guard can't fork. */
-  async function start(script: string) {
+  async function start(script: string, { shell = '/bin/sh', graceMs = 0 } = {}) {
     const real = await vi.importActual<typeof import('node:child_process')>('node:child_process')
     const started: ChildProcessWithoutNullStreams[] = []
     vi.mocked(spawn).mockImplementation((command, args) => {
-      const limits = args.includes('guard') ? ['--nproc=1'] : []
-      const one = real.spawn('prlimit', [...limits, command, ...args], {
+      const program = args.includes('guard') ? ['--nproc=1', shell] : [command]
+      const one = real.spawn('prlimit', [...program, ...args], {
         detached: true,
         cwd: '/',
         stdio: ['pipe', 'pipe', 'pipe', 'pipe'],
@@ -63,7 +63,7 @@ describe.skipIf(process.platform !== 'linux')('on a machine that has run short',
       return one
     })
     onTestFinished(() => void vi.resetAllMocks())
-    const child = new Child({ command: 'sh', args: ['-c', script], env: {}, graceMs: 0, lastGraceMs: 0, runtime: systemRuntime })
+    const child = new Child({ command: 'sh', args: ['-c', script], env: {}, graceMs, lastGraceMs: 0, runtime: systemRuntime })
     const [guard, job] = started
     assert(guard && job)
     await once(job.stdout, 'data')
@@ -97,6 +97,14 @@ describe.skipIf(process.platform !== 'linux')('on a machine that has run short',
     const { guard, die, laterOutput } = await start(STEP)
     await expect.poll(() => readFileSync(`/proc/${guard.pid}/stat`, 'utf8')).toContain('(sh) S')
     for (const name of ['HUP', 'INT', 'QUIT', 'ABRT', 'PIPE', 'ALRM', 'TERM', 'USR1', 'USR2'] as const) guard.kill(`SIG${name}`)
+    die()
+    expect(await laterOutput).toBe('')
+  })
+
+  // bash tries for 15 seconds.
+  test.each(['/bin/sh', '/bin/bash'])('L12 a guard that can’t leave the tree at a stop stays on watch: %s', async (shell) => {
+    const { child, die, laterOutput } = await start('trap "" TERM; echo up; sleep 50; echo survived', { shell, graceMs: 60_000 })
+    child.stop('SIGTERM')
     die()
     expect(await laterOutput).toBe('')
   })
