@@ -15,18 +15,20 @@ if (process.argv.includes('run')) for (const stream of [stdout, stderr]) Object(
 const manifest = createRequire(import.meta.url)('alonce/package.json') as { version: string }
 /** A relative one does not count (XDG Base Directory Specification): each working folder would have locks of its own. */
 const stateHome = process.env['XDG_STATE_HOME'] ?? ''
-/** Its log may be on the full disk, and it must start to make room. */
-const isServer = process.argv.slice(2).find((argument) => !argument.startsWith('-')) === 'serve'
+let needsOutput = true
 
 const host: CliHost = {
   env: process.env,
   // Ends when the reader of a pipe has gone, as in `alonce ls | head`. Without standard error, `alonce run` must continue.
   out: output(stdout, ({ code }) => {
-    if (isServer) return void stderr.write(`Standard output can't be written (${code}). The server goes on.\n`)
+    if (!needsOutput) return void stderr.write(`Standard output can't be written (${code}). The command goes on.\n`)
     if (code === 'EPIPE') process.exit()
     stderr.write(`Standard output can't be written (${code}). What the command has changed stays changed.\n`)
     process.exit(STATUS.failed)
   }),
+  outliveOutput: () => {
+    needsOutput = false
+  },
   err: output(stderr, () => undefined),
   ask: isatty(0) && stderr.isTTY ? ask : undefined,
   // The user of a container may have no name, and no home.

@@ -3,6 +3,8 @@ export interface CliHost {
   readonly env: { readonly [name: string]: string | undefined }
   readonly out: Output
   readonly err: Output
+  /** From now on, a failure of `out` does not end the process. */
+  outliveOutput?(): void
   /** Asks the user a question. `undefined`: there is no terminal. */
   readonly ask: ((question: string) => Promise<string>) | undefined
   /** The user's name for the audit: `ann@host`. */

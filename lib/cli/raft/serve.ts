@@ -39,7 +39,8 @@ export async function serve(session: Session, options: ServeOptions): Promise<nu
   const stop = new AbortController()
   const signalled = once(stop.signal, 'abort')
   const removeListeners = session.host.onSignals(STOP_SIGNALS, () => stop.abort())
-  // To standard error: the server must outlive whoever has read its first lines.
+  // The server must outlive whoever has read its first lines, and start though its log is on the full disk.
+  session.host.outliveOutput?.()
   const report = (event: ServerEvent): void => session.log(event, event.message)
   try {
     const server = await startServer(settings, report, stop.signal)

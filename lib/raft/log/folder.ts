@@ -11,6 +11,8 @@ export async function createFolder(directory: string): Promise<void> {
   const topmost = (await mkdir(path, { recursive: true })) ?? path
   for (let folder = path; folder !== dirname(topmost); folder = dirname(folder)) {
     await syncFolder(dirname(folder)).catch((cause) => {
+      // A volume may be mounted in a read-only image, which has no sync.
+      if (cause.code === 'EINVAL') return
       if (cause.code !== 'EACCES') throw cause
       const message = `${dirname(folder)} can't be synced, so a power cut might take the folder in it away. Let this user list it.`
       throw new LogFailure('LOG_FAILED', message, { cause })

@@ -12,10 +12,11 @@ import { lockFolder } from '../../../lib/raft/log/folder.ts'
 import { outcome } from './sample.ts'
 
 const synced = vi.hoisted((): string[] => [])
+const sync = vi.hoisted(() => vi.fn(async (path: string) => void synced.push(path)))
 vi.mock('node:fs/promises', async (original) => {
   const files = await original<typeof Files>()
   const open: typeof files.open = async (path, ...rest) =>
-    Object.assign(await files.open(path, ...rest), { sync: async () => void synced.push(String(path)) })
+    Object.assign(await files.open(path, ...rest), { sync: () => sync(String(path)) })
   return { ...files, open }
 })
 
@@ -107,4 +108,13 @@ test('R22 the parent of each new folder is synced', async () => {
   synced.length = 0
   await nodeDisk(join(root, 'a', 'b', 'c'))
   expect(synced.toSorted()).toEqual([root, join(root, 'a'), join(root, 'a', 'b')])
+})
+
+test.each([
+  ['EINVAL', 'locked'],
+  ['EIO', 'EIO'],
+])('R22 a parent that answers %s to its sync, of which only the first is a read-only image: %s', async (code, said) => {
+  await lockHere()
+  sync.mockRejectedValueOnce(Object.assign(new Error(code), { code }))
+  expect(await lockHere()).toContain(said)
 })
