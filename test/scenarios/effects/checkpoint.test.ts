@@ -251,6 +251,21 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect(sent(a, 'once.checkpoint')).toBe(1)
   })
 
+  test('an id that stands twice in a list is one step, and one inner operation, as the guide warns', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const lines = [100, 500].map((cents) => ({ id: 'gift-card', cents }))
+    const call = withIdempotency(options(a), async ({ checkpoint, downstreamKey }) => {
+      const paid: number[] = []
+      for (const { id, cents } of lines) {
+        paid.push(await checkpoint(`charge-${id}`, () => cents))
+        paid.push(await withIdempotency({ ...options(a), operation: 'line', key: downstreamKey(id) }, () => cents))
+      }
+      return paid
+    })
+    expect(await s.world.run(call)).toEqual([100, 100, 100, 100])
+  })
+
   test('each call gets the value that was stored, whatever the code has done to an earlier one', async () => {
     const s = await stage(backend)
     const call = withIdempotency(options(s.actor()), async ({ checkpoint }) => {
