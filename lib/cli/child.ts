@@ -180,7 +180,8 @@ function membersOf(session: number | undefined): Seen {
  * sweeps until no group is new. It ignores signals: a supervisor may send one to all our children, and SIGKILL later to us alone.
  *
  * Others, such as pm2, kill our whole tree of processes, and miss the steps whose parent has ended. So when a stop begins, or the command has
- * ended before its steps, the guard leaves the tree. Not always: in a container without an init, each run would leave a zombie.
+ * ended before its steps, the guard leaves the tree: its copy ends it, so it stays if no copy comes to life. Not always: in a container
+ * without an init, each run would leave a zombie.
  */
 const GUARD = `trap '' HUP INT QUIT ABRT PIPE ALRM TERM USR1 USR2
 send() {
@@ -196,10 +197,10 @@ sweep() {
 }
 listen() {
   while read line <&3; do
-    case $line in late) grace=0 ;; kill) send KILL ;; leave) watch & quit ;; *) quit ;; esac
+    case $line in late) grace=0 ;; kill) send KILL ;; leave) leave ;; *) trap - EXIT; exit ;; esac
   done
 }
-quit() { trap - EXIT; exit; }
+leave() { { kill -s KILL $$; watch; } & wait; }
 watch() {
   trap 'listen; send KILL' EXIT
   listen; send TERM; sleep "$grace"; exit
