@@ -11,7 +11,10 @@ async function scanAfter(fail: (response: ServerResponse) => void): Promise<unkn
   for (const name of ['AWS_ACCESS_KEY_ID', 'AWS_SECRET_ACCESS_KEY']) vi.stubEnv(name, 'local')
   onTestFinished(() => void vi.unstubAllEnvs())
   let requests = 0
-  await using server = createServer((_, response) => (++requests === 1 ? fail(response) : response.end('{"Count":7}')))
+  await using server = createServer((_, response) => {
+    response.setHeader('x-amzn-requestid', 'id')
+    return ++requests === 1 ? fail(response) : response.end('{"Count":7}')
+  })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
   const connection = connect({ tableName: 'locks', namespace: 'default', region: 'local', endpoint })

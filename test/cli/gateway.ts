@@ -8,6 +8,8 @@ export interface Refusals {
   readonly denied?: readonly string[]
   /** Default: `AccessDeniedException`. */
   readonly deniedAs?: string
+  /** An action that it answers by itself, with an empty success. */
+  readonly swallowed?: string
   readonly stripDate?: boolean
   /** What it calls itself in the header `Server`. */
   readonly name?: string
@@ -26,6 +28,7 @@ export interface Gateway {
 export async function gateway({
   denied = [],
   deniedAs = 'AccessDeniedException',
+  swallowed,
   stripDate = false,
   name = 'Server',
   answers = Number.POSITIVE_INFINITY,
@@ -38,6 +41,7 @@ export async function gateway({
     const target = String(request.headers['x-amz-target'])
     actions.add(target.split('.')[1] ?? '')
     const body = Buffer.concat(await request.toArray())
+    if (target.split('.')[1] === swallowed) return void response.end()
     if (denied.includes(target.split('.')[1] ?? '')) {
       response.writeHead(400, { 'content-type': 'application/x-amz-json-1.0' })
       response.end(JSON.stringify({ __type: `com.amazon.coral.service#${deniedAs}`, Message: 'not authorized' }))

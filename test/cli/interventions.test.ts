@@ -363,3 +363,16 @@ test.skipIf(dynamodbMissing)('alonce fences raise says so if it finds no record:
   await cli.write('lock/job', lockRecord())
   expect((await cli.run('fences', 'raise', '--yes')).err).toBe('alonce: This raises the fences of all namespaces in the table.\n')
 })
+
+test.skipIf(dynamodbMissing).each([
+  ['UpdateItem', ['fences', 'raise', '--yes']],
+  ['Scan', ['ls']],
+  ['GetItem', ['get', 'job']],
+])('V2 a proxy’s own success to %s is not taken for DynamoDB’s', async (swallowed, args) => {
+  const cli = await newCli()
+  await (await acquireLock({ store: cli.store, key: 'job' })).release()
+  const proxy = await gateway({ swallowed })
+  cli.env['AWS_ENDPOINT_URL_DYNAMODB'] = proxy.endpoint
+  const ended = await cli.run(...args).finally(() => proxy.close())
+  expect(ended).toMatchObject({ status: 1, err: expect.stringContaining('proxy') })
+})

@@ -191,12 +191,13 @@ async function raise(connection: Connection, { pk, sk, hd, f, n, x }: Item, fenc
   return (ofHeld && (await update(connection, ofHeld))) || update(connection, input)
 }
 
-async function update({ client, tableName }: Connection, input: Omit<UpdateItemCommand['input'], 'TableName'>): Promise<boolean> {
+async function update(connection: Connection, input: Omit<UpdateItemCommand['input'], 'TableName'>): Promise<boolean> {
+  const { tableName } = connection
   try {
-    await client.send(new UpdateItemCommand({ ...input, TableName: tableName }))
+    await send(connection, new UpdateItemCommand({ ...input, TableName: tableName }))
     return true
   } catch (error) {
-    if (judge(error, tableName).kind === 'refused') return false
-    return withStoreErrors(tableName, Promise.reject(error))
+    if (isAlonceError(error) && error.cause && judge(error.cause, tableName).kind === 'refused') return false
+    throw error
   }
 }

@@ -58,8 +58,10 @@ export function connect(options: ConnectionOptions): Connection {
 /** Sends a request once. The SDK retries it. @throws AlonceError as the store does */
 export async function send<Output>({ client, clock, runtime, tableName }: Connection, command: object): Promise<Output> {
   const log = new RequestLog(new Call(runtime, TOTAL_MS, {}), clock)
-  const sent = throughClient(client)(command, log)
-  return withStoreErrors(tableName, sent as Promise<Output>)
+  const output = await withStoreErrors(tableName, throughClient(client)(command, log))
+  if (!log.isForeign) return output as Output
+  const message = 'A proxy has answered, not DynamoDB, or has dropped the header "x-amzn-requestid". Check it, and try again.'
+  throw new AlonceError('STORE_UNAVAILABLE', message)
 }
 
 /** Turns the SDK's errors, and those of the store that they have caused, into errors for operators. @throws AlonceError */
