@@ -53,6 +53,10 @@ export function aloncePlugin(config: PluginConfig = {}): PluginConfig {
     beforeHandler() {
       config.beforeHandler?.()
       turn.handlerIsNext = true
+      // Of a request that we do not watch, it would count for the next one.
+      queueMicrotask(() => {
+        turn.handlerIsNext = false
+      })
     },
     afterHandler() {
       if (turn.assigned) turn.assigned.isEmptied = false

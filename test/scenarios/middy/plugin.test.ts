@@ -151,6 +151,15 @@ describe.each(hosts)('the plugin on $name under middy $major', (host) => {
     expect(run).toHaveBeenCalledTimes(2)
   })
 
+  test('I32 a handler that shares the plugin, and hides its requestStart, makes no result of another’s early answer', async () => {
+    const s = await open(host)
+    const plugin = aloncePlugin()
+    const health = s.middy({ ...plugin, requestStart: () => undefined }).handler(async () => 'ok')
+    await s.call(health, payment('p0'))
+    expect(await s.call(chain(s, { plugin, inner: answering('busy') }), payment('p1'))).toBe('busy')
+    expect(await s.call(chain(s, { plugin }), payment('p1'))).toBe('paid')
+  })
+
   test('I32 a failure is seen though an `after` has deleted the response first', async () => {
     const s = await open(host)
     const after = (request: object) => Reflect.deleteProperty(request, 'response') && Promise.reject(new Error('no commit'))
