@@ -196,7 +196,8 @@ export const downstreamKeys =
   (record: RecordKey, epoch: number) =>
   (name: string, ...more: unknown[]): string => {
     // `names.map(downstreamKey)` passes an index and the list.
-    if (more.length > 0 && !Array.isArray(more[1])) throw configInvalid('downstreamKey', 'takes one name: join its parts.')
+    if (more.length > 0 && Object(more[1])[more[0] as number] !== name)
+      throw configInvalid('downstreamKey', 'takes one name: join its parts.')
     return downstreamKeyOf({ record, epoch, name: checkedName(name) })
   }
 

@@ -182,6 +182,8 @@ function actionOf(given: TransactItem, index: number): { action: (typeof ACTIONS
   if (unknown) throw configInvalid('items', `have an unknown "${unknown}" in item ${index}. Check its spelling.`)
   if ((action === 'Update') !== Boolean(Reflect.get(input, 'UpdateExpression')))
     throw configInvalid('items', `need an "UpdateExpression" in each Update, and nowhere else: see item ${index}.`)
+  if ((action === 'Put') !== Boolean(Reflect.get(input, 'Item')))
+    throw configInvalid('items', `need an "Item" in each Put, and nowhere else: see item ${index}.`)
   return { action, input: input as { TableName: string } }
 }
 

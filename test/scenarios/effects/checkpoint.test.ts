@@ -32,8 +32,8 @@ const failing = (s: Stage, actor: Actor, use: (operation: Operation) => Promise<
 
 test('a downstream key refuses parts: all turns of a loop would get the same one', async () => {
   const keysOf = ({ downstreamKey }: Operation) => {
-    for (const part of ['a', 7, undefined])
-      expect(() => Reflect.apply(downstreamKey, undefined, ['charge', part])).toThrow('takes one name')
+    for (const parts of [['a'], [7], [undefined], [7, []], [0, ['a']]])
+      expect(() => Reflect.apply(downstreamKey, undefined, ['charge', ...parts])).toThrow('takes one name')
     return [['a', 'b'].map(downstreamKey), [downstreamKey('a'), downstreamKey('b')]]
   }
   const [mapped, named] = await withIdempotency({ store: memoryStore(), operation: 'ship', key: 'o1' }, keysOf)

@@ -681,6 +681,18 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       (TableName) => [{ Update: { TableName, Key: { pk: 'x', sk: 'x' }, Item: { n: 1 } } }],
       /"UpdateExpression"/,
     ],
+    [
+      'an Item beside an update, which the SDK would drop',
+      (TableName) => [{ Update: { TableName, Key: { pk: 'x', sk: 'x' }, UpdateExpression: 'REMOVE m', Item: { n: 1 } } }],
+      /"Item" in each Put, and nowhere else/,
+    ],
+    [
+      'a ConditionCheck that was meant as a Put',
+      (TableName) => [
+        { ConditionCheck: { TableName, Key: { pk: 'x', sk: 'x' }, ConditionExpression: 'attribute_not_exists(pk)', Item: {} } },
+      ],
+      /"Item" in each Put, and nowhere else/,
+    ],
     ['an item without an action', () => [{}], /item 0 has none/],
     ['an item with two', (TableName) => [{ Put: { TableName, Item: {} }, Delete: { TableName, Key: {} } }], /item 0 has 2/],
     ['an item without a table', () => [{ Put: { TableName: undefined, Item: {} } }], /no "TableName"/],
