@@ -71,6 +71,8 @@ export interface PowertoolsOptions {
   readonly keyAttr?: string | undefined
   readonly sortKeyAttr?: string | undefined
   readonly staticPkValue?: string | undefined
+  readonly statusAttr?: string | undefined
+  readonly expiryAttr?: string | undefined
 }
 
 /**
@@ -80,11 +82,11 @@ export interface PowertoolsOptions {
 export async function findPowertoolsRecord(session: Session, payload: string, options: PowertoolsOptions): Promise<number> {
   const { powertoolsKey, powertoolsReader } = await import('../integrations/powertools-reader.ts')
   const { tableName, region, endpoint } = session.tableOptions()
-  const { keyPrefix, hashFunction = 'md5', keyAttr, sortKeyAttr, staticPkValue } = options
+  const { keyPrefix, hashFunction = 'md5', keyAttr, sortKeyAttr, staticPkValue, statusAttr, expiryAttr } = options
   const value = options.payloadJson ? parsed(payload) : payload
   const clientConfig = { ...(region !== undefined && { region }), ...(endpoint !== undefined && { endpoint }) }
-  const address = { tableName, keyAttr, sortKeyAttr, staticPkValue }
-  const reader = powertoolsReader({ ...address, keyPrefix, hashFunction, clientConfig, totalTimeoutMs: 15_000 })
+  const table = { tableName, keyAttr, sortKeyAttr, staticPkValue, statusAttr, expiryAttr }
+  const reader = powertoolsReader({ ...table, keyPrefix, hashFunction, clientConfig, totalTimeoutMs: 15_000 })
   const id = powertoolsKey(value, { keyPrefix: keyPrefix.trim(), hashFunction })
   const found = await reader.find([value], {})
   if (!found) {

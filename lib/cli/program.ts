@@ -200,6 +200,8 @@ function addDoctor(program: Command, action: ActionOf): void {
     .option('--key-attr <name>', 'the old keyAttr (default: id)')
     .option('--sort-key-attr <name>', 'the old sortKeyAttr')
     .option('--static-pk-value <text>', 'the old staticPkValue')
+    .option('--status-attr <name>', 'the old statusAttr (default: status)')
+    .option('--expiry-attr <name>', 'the old expiryAttr (default: expiration)')
     .action(action((session, parsed) => findPowertoolsRecord(session, parsed.processedArgs[0] as string, parsed.opts())))
   program
     .command('fences')
@@ -246,6 +248,8 @@ const FLAGS: { readonly [option: string]: string } = {
   hashFunction: '--hash-function',
   keyAttr: '--key-attr',
   sortKeyAttr: '--sort-key-attr',
+  statusAttr: '--status-attr',
+  expiryAttr: '--expiry-attr',
   staticPkValue: '--static-pk-value',
 }
 

@@ -310,6 +310,32 @@ describe.skipIf(dynamodbMissing !== undefined)(
       const wrong = renewed({ tableName: sorted }).handler(fresh())
       await expect(wrong).rejects.toMatchObject({ code: 'STORE_SCHEMA', message: expect.stringContaining('"keyAttr"') })
     })
+
+    test('O12 one command finds a request that Powertools has handled, and says so when the prefix is wrong', async () => {
+      const id = randomUUID()
+      await old(() => 'charged', { keyPrefix: 'payments' })({ id })
+      const cli = new Cli(PROGRAM, tableName, 'default')
+      const [found, mistyped] = [
+        await cli.run('powertools', id, '--key-prefix', 'payments'),
+        await cli.run('powertools', id, '--key-prefix', 'payment'),
+      ]
+      expect(found).toMatchObject({ status: 0, out: expect.stringMatching(/^Found: payments#\S+ is completed/) })
+      expect(mistyped).toMatchObject({ status: 4, out: '', err: expect.stringContaining('do not change over') })
+      const otherTable = await cli.run('powertools', id, '--key-prefix', 'payments', '--key-attr', 'pk')
+      expect(otherTable.err).toMatch(/another primary key. Give --key-attr, --sort-key-attr and --static-pk-value/)
+    })
+
+    test.each([
+      ['statusAttr', '--status-attr'],
+      ['expiryAttr', '--expiry-attr'],
+    ])('O12 the command asks for another %s, and then finds the request', async (option, flag) => {
+      const id = randomUUID()
+      await old(() => 'charged', { keyPrefix: 'payments', layer: { [option]: 'other' } })({ id })
+      const find = (...flags: string[]) =>
+        new Cli(PROGRAM, tableName, 'default').run('powertools', id, '--key-prefix', 'payments', ...flags)
+      expect((await find()).err).toContain(`under another ${flag}`)
+      expect(await find(flag, 'other')).toMatchObject({ status: 0, out: expect.stringContaining('is completed') })
+    })
   },
 )
 
@@ -412,20 +438,3 @@ describe('the reader’s options', () => {
     expect(await reader.find([undefined], {})).toBeUndefined()
   })
 })
-
-test.skipIf(dynamodbMissing)(
-  'O12 one command finds a request that Powertools has handled, and says so when the prefix is wrong',
-  async () => {
-    const id = randomUUID()
-    await old(() => 'charged', { keyPrefix: 'payments' })({ id })
-    const cli = new Cli(PROGRAM, tableName, 'default')
-    const [found, mistyped] = [
-      await cli.run('powertools', id, '--key-prefix', 'payments'),
-      await cli.run('powertools', id, '--key-prefix', 'payment'),
-    ]
-    expect(found).toMatchObject({ status: 0, out: expect.stringMatching(/^Found: payments#\S+ is completed/) })
-    expect(mistyped).toMatchObject({ status: 4, out: '', err: expect.stringContaining('do not change over') })
-    const otherTable = await cli.run('powertools', id, '--key-prefix', 'payments', '--key-attr', 'pk')
-    expect(otherTable.err).toMatch(/another primary key. Give --key-attr, --sort-key-attr and --static-pk-value/)
-  },
-)
