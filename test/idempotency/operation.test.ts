@@ -98,6 +98,7 @@ describe('the seam for middleware', () => {
     expect(handle).toMatchObject({ isProtected: false, fence: 0, attempt: 1 })
     await handle.extend(1000)
     expect(() => handle.downstreamKey('')).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID' }))
+    expect(() => Reflect.apply(handle.downstreamKey, undefined, ['charge', 7])).toThrow('takes one name')
     expect(await s.record()).toBeUndefined()
   })
 

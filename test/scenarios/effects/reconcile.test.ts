@@ -39,6 +39,7 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
       reconciling(b, (crashed) => {
         told.push({ ...crashed })
         expect(crashed.downstreamKey('charge')).toBe(downstreamKey)
+        expect(() => Reflect.apply(crashed.downstreamKey, undefined, ['charge', 7])).toThrow('takes one name')
         return 'retry'
       }),
       async (operation) => [operation.attempt, operation.downstreamKey('charge') === downstreamKey],

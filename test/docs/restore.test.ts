@@ -1,0 +1,22 @@
+import { withIdempotency } from 'alonce'
+import { memoryStore } from 'alonce/memory'
+import { expect, test } from 'vitest'
+import { DAY_MS } from '../../lib/records/time.ts'
+import { World } from '../support/world.ts'
+
+// docs/operate/restore.md: a payout may run once in six days. The last one was two days ago, and the backup lacks it.
+test.each([
+  ['what is left of its retainMs', 4, ['recorded', 'paid']],
+  ['all of its retainMs', 6, ['recorded', 'recorded']],
+  ['31 days', 31, ['recorded', 'recorded']],
+])('O14 a key that is meant to run again, recorded for %s', async (_what, days, answers) => {
+  const world = new World()
+  const store = memoryStore({ runtime: world.client() })
+  const payout = (retainDays: number, result: string) =>
+    world.run(withIdempotency({ store, operation: 'payout', key: 'ann', retainMs: retainDays * DAY_MS }, () => result))
+  await payout(days, 'recorded')
+  await world.advance(3 * DAY_MS)
+  const duplicate = await payout(6, 'paid')
+  await world.advance(2 * DAY_MS)
+  expect([duplicate, await payout(6, 'paid')]).toEqual(answers)
+})
