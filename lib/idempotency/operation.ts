@@ -30,7 +30,8 @@ export interface Operation {
    */
   downstreamKey(name: string): string
   /**
-   * Makes the lease last at least `ms` (0 to a day) from now, as far as `timeoutMs` and the invocation go.
+   * Makes the lease last at least `ms` (0 to a day) from now, as far as `timeoutMs` and the invocation go. A lock around or
+   * within the operation keeps its own lease: for work that blocks, raise its `leaseMs`.
    *
    * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `STORE_UNAVAILABLE`
    */
@@ -56,6 +57,7 @@ export interface Operation {
    * afterwards; what it throws afterwards reaches the caller, and changes nothing in the record.
    *
    * @param items as for lib-dynamodb's `TransactWriteCommand`; at most 99, and 4 MB
+   * @param result what callers get. It is not sent, so such an item, or a list with one, is refused
    * @throws TransactionRefusedError when an item's condition does not hold: nothing was written, the operation goes on;
    * LeaseEndedError when the attempt has ended or lost its record; AlonceError `CONFIG_INVALID`, `RESULT_TOO_LARGE`,
    * `RESULT_NOT_SERIALIZABLE`, `STORE_UNAVAILABLE` (its `maybeApplied` tells whether the operation goes on)

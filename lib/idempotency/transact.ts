@@ -23,6 +23,12 @@ function copyOf(value: unknown): unknown {
   return Array.isArray(value) ? Object.assign([], copy, { length: value.length }) : copy
 }
 
+/** As the result, a write or a guard would be stored and not sent. */
+const isItem = (value: unknown): boolean => {
+  const { Put, Update, Delete, ConditionCheck } = Object(value)
+  return Boolean((Put ?? Update ?? Delete ?? ConditionCheck)?.TableName)
+}
+
 /**
  * Completes the attempt and writes the caller's items, all or nothing. Whatever it throws, nothing was written and the attempt
  * goes on.
@@ -38,6 +44,7 @@ export async function completeInTransaction(
   const { call, lease } = claim
   const { transactions } = call.plan.store
   if (!transactions) throw unable(claim)
+  if ([value].flat().some(isItem)) throw configInvalid('result', 'is an item of a transaction: put it in the first list.')
   const command = await completionOf(claim, value)
   if (lease.isClosed) throw lease.endedError()
   const timing = claim.startTiming()

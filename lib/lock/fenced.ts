@@ -70,7 +70,7 @@ const MAX_ATTRIBUTE_BYTES = 255
 export function fenced<W extends FencedWrite>(write: W, fence: Fence, options: FencedOptions = {}): Fenced<W> {
   const attribute = attributeOf(options)
   const { Item, Key, ConditionExpression, ExpressionAttributeNames = {}, ExpressionAttributeValues = {} } = write
-  if ((Item === undefined) === (Key === undefined)) {
+  if ((Item === undefined) === (Key === undefined) || (Item && write.UpdateExpression)) {
     throw configInvalid('write', 'must be the input of a Put (with "Item") or of an Update (with "Key").')
   }
   const unknown = unknownIn(write)

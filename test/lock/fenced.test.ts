@@ -71,6 +71,7 @@ describe('a fenced write', () => {
   test.each([
     ['neither Item nor Key', { TableName }, {}, 'write'],
     ['both', { TableName, Item: {}, Key }, {}, 'write'],
+    ['an update of an Item, which a Put would drop', { TableName, Item: Key, UpdateExpression: 'REMOVE n' }, {}, 'write'],
     ['an item that has the attribute', { TableName, Item: { fence: 3 } }, {}, 'attribute'],
     ['a misspelt condition, which the SDK would drop', { TableName, Key, ConditionExpresion: 'a = b' }, {}, 'ConditionExpresion'],
     ['the condition of another library', { TableName, Key, condition: { attr: 'a', exists: true } }, {}, 'condition'],

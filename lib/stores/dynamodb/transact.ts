@@ -121,6 +121,8 @@ export const refusal = (item: ItemRefused, key: RecordKey): AlonceError =>
 const MAX_ITEMS = 99
 const MAX_BYTES = 4 * 1024 * 1024
 const ACTIONS = ['Put', 'Update', 'Delete', 'ConditionCheck'] as const
+/** In another action the SDK drops them. */
+const ONLY_IN = { UpdateExpression: ['Update'], Item: ['Put'], Key: ['Update', 'Delete', 'ConditionCheck'] }
 
 type Marshall = (values: Values) => Item
 
@@ -180,10 +182,10 @@ function actionOf(given: TransactItem, index: number): { action: (typeof ACTIONS
     throw configInvalid('items', `must be plain objects: the condition of item ${index} is inherited or hidden.`)
   const unknown = unknownIn(input) ?? unknownIn(given, new RegExp(`^${action}$`))
   if (unknown) throw configInvalid('items', `have an unknown "${unknown}" in item ${index}. Check its spelling.`)
-  if ((action === 'Update') !== Boolean(Reflect.get(input, 'UpdateExpression')))
-    throw configInvalid('items', `need an "UpdateExpression" in each Update, and nowhere else: see item ${index}.`)
-  if ((action === 'Put') !== Boolean(Reflect.get(input, 'Item')))
-    throw configInvalid('items', `need an "Item" in each Put, and nowhere else: see item ${index}.`)
+  for (const [member, actions] of Object.entries(ONLY_IN)) {
+    if (actions.includes(action) !== Boolean(Reflect.get(input, member)))
+      throw configInvalid('items', `need "${member}" in each ${actions.join(', ')}, and nowhere else: see item ${index}.`)
+  }
   return { action, input: input as { TableName: string } }
 }
 

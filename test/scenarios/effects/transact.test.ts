@@ -693,6 +693,11 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       ],
       /"Item" in each Put, and nowhere else/,
     ],
+    [
+      'a Key beside a Put, which would write the item that its Item names',
+      (TableName) => [{ Put: { TableName, Key: { pk: 'y', sk: 'y' }, Item: { pk: 'x', sk: 'x' } } }],
+      /"Key" in each Update, Delete, ConditionCheck, and nowhere else/,
+    ],
     ['an item without an action', () => [{}], /item 0 has none/],
     ['an item with two', (TableName) => [{ Put: { TableName, Item: {} }, Delete: { TableName, Key: {} } }], /item 0 has 2/],
     ['an item without a table', () => [{ Put: { TableName: undefined, Item: {} } }], /no "TableName"/],
@@ -800,6 +805,20 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(seen[0]?.error).toMatchObject({ code: 'CONFIG_INVALID', option: 'items' })
     expect(seen[0]?.error?.message).toMatch(sentence)
     expect(JSON.stringify(seen[0]?.error)).not.toContain('secret')
+  })
+
+  test('a write or a guard in the place of the result is refused: it would be stored, and not sent', async () => {
+    const s = await effectsStage()
+    const a = s.actor()
+    const [debit, credit] = [s.accounts.add('alice', -5), s.accounts.add('bob', 5)]
+    const guard = { ConditionCheck: { TableName: s.accounts.TableName, Key: s.accounts.key('bob') } }
+    for (const result of [credit, [credit], guard]) {
+      const call = withIdempotency(options(a), (o) => o.transact([debit], result))
+      await expect(s.world.run(call)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'result' })
+    }
+    expect(sent(a, 'transact')).toBe(0)
+    const result = [null, { Update: 'none', TableName: 'accounts' }]
+    expect(await s.world.run(withIdempotency(options(a), (o) => o.transact([debit], result)))).toEqual(result)
   })
 
   test('with a retention shorter than the lease it is a second transaction that says so, and both live as long as they must', async () => {
