@@ -3,6 +3,7 @@
 import type { TransactWriteCommandInput } from '@aws-sdk/lib-dynamodb'
 import {
   type Codec,
+  currentLock,
   currentOperation,
   type IdempotencyOptions,
   makeIdempotent,
@@ -162,3 +163,13 @@ makeIdempotent(async (_id: string) => ({ statusCode: 200 }), {
   // @ts-expect-error it gets the result, not a status as behind HTTP
   storeWhen: (status) => status < 500,
 })
+
+// What docs/reference/limits.md leaves to the compiler.
+// @ts-expect-error a renewal takes no time to add
+export const surplus1 = currentLock().renew(60_000)
+// @ts-expect-error the id belongs in the step's name
+export const surplus2 = currentOperation().checkpoint('charge', () => 1, 'id')
+// @ts-expect-error there is one object of options
+export const surplus3 = makeIdempotent(async () => 1, { store, operation: 'x', key: 'k' }, { scope: 'ann' })
+// @ts-expect-error it answers yes or no
+export const worded = withIdempotency({ store, operation: 'x', key: 'k', storeWhen: () => 'retry' }, () => 1)

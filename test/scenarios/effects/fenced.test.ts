@@ -159,6 +159,29 @@ describe.skipIf(dynamodbMissing)('a fenced write', () => {
     expect(await s.accounts.read('alice')).toMatchObject({ cents: left })
   })
 
+  test.each([
+    ['its own first copy', 'b', ['b']],
+    ['the late write of another booking', 'a', ['a', 'b']],
+  ])('a write that is refused for %s is booked once by its id, as the guide says', async (_what, early, booked) => {
+    const s = await setting()
+    const lock = await s.acquire(s.actor())
+    const { TableName, key } = s.accounts
+    const put = (ids: string[], read: number) => {
+      const Item = { ...key('alice'), cents: 999 * ids.length, version: read + 1, ids }
+      const ConditionExpression = 'attribute_not_exists(version) OR version = :read'
+      return s.send(
+        new PutCommand(lock.fenced({ TableName, Item, ConditionExpression, ExpressionAttributeValues: { ':read': read } })),
+      )
+    }
+    await put([early], 0)
+    expect(await outcome(put(['b'], 0))).toMatchObject({ error: { name: 'ConditionalCheckFailedException' } })
+    const found = Object(await s.accounts.read('alice'))
+    // In both cases all that the refused write would have left, but for the id.
+    expect(found).toMatchObject({ cents: 999, version: 1, fence: lock.fence })
+    if (!found.ids.includes('b')) await put([...found.ids, 'b'], found.version)
+    expect(await s.accounts.read('alice')).toMatchObject({ ids: booked })
+  })
+
   test.each(['(attribute_not_exists(pk))', '(cents = cents2) OR (attribute_not_exists(pk))', undefined])(
     'L39 may be fenced by two locks, with the condition %s',
     async (ConditionExpression) => {
