@@ -97,11 +97,11 @@ function retryAfter(ms: number | undefined): { readonly [name: string]: string }
   return ms === undefined ? {} : { 'Retry-After': String(Math.max(1, Math.ceil(ms / 1000))) }
 }
 
-/** Whether it is an error of Alonce, of this copy of the package or another one, and has this code if one is given. */
-export function isAlonceError(error: unknown, code?: ErrorCode): error is AlonceError {
+/** Whether it is an error of Alonce, of this copy of the package or another one, and has this code, or one of these, if given. */
+export function isAlonceError(error: unknown, code?: ErrorCode | readonly ErrorCode[]): error is AlonceError {
   if (!(error instanceof Error) || !Reflect.has(error, ALONCE)) return false
   // As a filter it gets more: an index, or the arguments of a circuit breaker.
-  return (error as AlonceError).code === code || !(typeof code === 'string' || Array.isArray(code))
+  return !(typeof code === 'string' || Array.isArray(code)) || [code].flat().includes((error as AlonceError).code)
 }
 
 /** A wrong option: found at construction, never at the first request. */

@@ -37,6 +37,10 @@ describe('errors', () => {
     for (const code of ['LOCKHELD', ['LOCK_HELD']]) expect(isAlonceError(busy, code as never)).toBe(false)
   })
 
+  test('are recognised by any code of a list', () => {
+    expect(isAlonceError(new AlonceError('IN_PROGRESS', 'busy'), ['LOCK_HELD', 'IN_PROGRESS'])).toBe(true)
+  })
+
   test('keep their cause', () => {
     const cause = new Error('socket hang up')
     expect(new AlonceError('STORE_UNAVAILABLE', 'gone', { cause }).cause).toBe(cause)

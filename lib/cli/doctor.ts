@@ -96,7 +96,7 @@ export async function findPowertoolsRecord(session: Session, payload: string, op
   }
   session.print(
     { id, status: found.status },
-    `Found: ${id} is ${found.status}. The reader works with these settings, if its "payload" selects this value.\n`,
+    `Found: ${id} is ${found.status}. The reader works with these settings, if its "payload" selects this value, and it has the old "dataAttr".\n`,
   )
   return STATUS.done
 }

@@ -30,8 +30,8 @@ export interface Operation {
    */
   downstreamKey(name: string): string
   /**
-   * Makes the lease last at least `ms` (0 to a day) from now, as far as `timeoutMs` and the invocation go. A lock around or
-   * within the operation keeps its own lease: for work that blocks, raise its `leaseMs`.
+   * Makes the lease last at least `ms` (0 to a day) from now, as far as `timeoutMs` and the invocation go. Locks and other
+   * operations, around it or within it, keep their own leases: for work that blocks, raise their `leaseMs`.
    *
    * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `STORE_UNAVAILABLE`
    */

@@ -98,9 +98,9 @@ class LockSet implements HeldLock {
     for (const lock of this.#locks) lock.assertHeld()
   }
 
-  readonly renew = (): Promise<void> =>
+  readonly renew = (...given: []): Promise<void> =>
     quietAtRelease(this, async () => {
-      await Promise.all(this.#locks.map((lock) => lock.renew()))
+      await Promise.all(this.#locks.map((lock) => lock.renew(...given)))
     })
 
   readonly release = async (): Promise<void> => {

@@ -205,6 +205,13 @@ describe('renewal', () => {
     },
   )
 
+  test.each([{ key: 'k' }, { keys: ['a', 'b'] }])('refuses a time, which Redlock would add: %j', async (named) => {
+    const { store } = setUp()
+    const lock = await acquireLock({ store, ...named } as Parameters<typeof acquireLock>[0])
+    await expect(Reflect.apply(lock.renew, lock, [60_000])).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'renew' })
+    await expect(Promise.resolve('work').then(lock.renew)).resolves.toBeUndefined()
+  })
+
   test('by hand that fails leaves the lease as it was', async () => {
     const { world, store, wire } = setUp()
     const lock = await acquireLock({ store, key: 'k', leaseMs: 9000 })

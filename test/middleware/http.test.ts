@@ -52,6 +52,7 @@ describe('options are checked when the handler is made', () => {
     ['methods', () => httpIdempotency(fine, { ...valid, methods: 'POST' as never })],
     ['omitHeaders', () => httpIdempotency(fine, { ...valid, omitHeaders: ['a:b'] })],
     ['statuses.mismatch', () => httpIdempotency(fine, { ...valid, statuses: { mismatch: 200 } })],
+    ['statuses', () => httpIdempotency(fine, { ...valid, statuses: 503 as never })],
     ['statuses.conflict', () => httpIdempotency(fine, { ...valid, statuses: { conflict: 409 } as never })],
     ['handler', () => httpIdempotency('index.handler' as never, valid)],
     ['handler', () => httpIdempotency(streaming, valid)],

@@ -130,6 +130,7 @@ function checkedUrl(url: string | undefined): string | undefined {
 }
 
 function checkedStatuses(given: Partial<ProblemStatuses> | undefined): Partial<ProblemStatuses> {
+  if (typeof (given ?? {}) !== 'object') throw configInvalid('statuses', 'must name each status, such as { inProgress: 503 }.')
   for (const [name, status] of Object.entries(given ?? {})) {
     if (!Object.hasOwn(STATUSES, name))
       throw configInvalid(`statuses.${name}`, `does not exist. There are: ${Object.keys(STATUSES).join(', ')}.`)
