@@ -3,7 +3,6 @@
 import type { TransactWriteCommandInput } from '@aws-sdk/lib-dynamodb'
 import {
   type Codec,
-  currentLock,
   currentOperation,
   type IdempotencyOptions,
   makeIdempotent,
@@ -165,11 +164,11 @@ makeIdempotent(async (_id: string) => ({ statusCode: 200 }), {
 })
 
 // What docs/reference/limits.md leaves to the compiler.
-// @ts-expect-error a renewal takes no time to add
-export const surplus1 = currentLock().renew(60_000)
 // @ts-expect-error the id belongs in the step's name
-export const surplus2 = currentOperation().checkpoint('charge', () => 1, 'id')
+export const thirdOfStep = currentOperation().checkpoint('charge', () => 1, 'id')
 // @ts-expect-error there is one object of options
-export const surplus3 = makeIdempotent(async () => 1, { store, operation: 'x', key: 'k' }, { scope: 'ann' })
+export const moreOptions = makeIdempotent(async () => 1, { store, operation: 'x', key: 'k' }, { scope: 'ann' })
 // @ts-expect-error it answers yes or no
 export const worded = withIdempotency({ store, operation: 'x', key: 'k', storeWhen: () => 'retry' }, () => 1)
+// @ts-expect-error it answers with a policy
+export const unworded = withIdempotency({ store, operation: 'x', key: 'k', onError: () => false }, () => 1)

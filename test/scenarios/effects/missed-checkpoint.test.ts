@@ -261,6 +261,34 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     },
   )
 
+  test.each([
+    [{ refund: null }, ['refund', 'ship']],
+    [{ refund: null, 'in-stock': false }, ['refund']],
+  ])('I11 a reconcile keeps a decision that was not stored only if it notes that too: %j', async (notes, expected) => {
+    const s = await stage(backend)
+    const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
+    const effects: string[] = []
+    const reconcile = async () => {
+      for (const [name, value] of Object.entries(notes)) await currentOperation().checkpoint(name, () => value)
+      return 'retry' as const
+    }
+    const order = ({ store, onEvent }: Actor, lookAtStock: () => boolean): Promise<unknown> =>
+      withIdempotency({ store, operation: 'order', key: 1, onCrash: { reconcile }, onEvent }, async ({ checkpoint }) => {
+        const step = (await checkpoint('in-stock', lookAtStock)) ? 'ship' : 'refund'
+        await checkpoint(step, () => void effects.push(step))
+      })
+    const soldOut = (): boolean => {
+      a.wire.cut('throttle')
+      return false
+    }
+    void outcome(order(a, soldOut))
+    await s.world.advance(25_000)
+    a.client.kill()
+    await s.world.advance(70_000)
+    await s.world.run(order(b, () => true))
+    expect(effects).toEqual(expected)
+  })
+
   test('I11 it is sent until it is stored, though the store stumbles once more', async () => {
     const s = await stage(backend)
     const a = await s.actorAtWork()

@@ -1,6 +1,6 @@
 import { type CrashedAttempt, currentOperation, type Reconcile, type ReconcileDecision, withIdempotency } from 'alonce'
 import { describe, expect, test } from 'vitest'
-import { backends } from '../../support/backends.ts'
+import { type Backend, backends } from '../../support/backends.ts'
 import { type Actor, GRACE, LEASE, outcome, type Stage, stage, work } from '../idempotency/stage.ts'
 
 const base = (actor: Actor) =>
@@ -331,4 +331,32 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
     const other = withIdempotency({ ...reconciling(s.actor(), never), fingerprint: () => 'q' }, async () => 'run')
     expect(await s.world.run(outcome(other))).toMatchObject({ error: { code: 'FINGERPRINT_MISMATCH' } })
   })
+})
+
+test.each([
+  ['sends when it wakes', false, ['b', 'a']],
+  ['is stopped by a look at its signal', true, ['b']],
+])('a step that has begun before a suspension of any length %s, as the guide says', async (_what, looks, expected) => {
+  const s = await stage(backends[0] as Backend)
+  const [a, b, token] = [s.actor(), s.actor(), work()]
+  const charges: string[] = []
+  const pay = (actor: Actor, name: string, prepare: () => unknown) =>
+    withIdempotency(
+      reconciling(actor, () => 'retry'),
+      ({ checkpoint }) =>
+        checkpoint('charge', async () => {
+          await prepare()
+          if (looks) currentOperation().signal.throwIfAborted()
+          charges.push(name)
+        }),
+    )
+  const first = outcome(pay(a, 'a', token.run))
+  await s.world.run(token.begun)
+  a.client.freeze()
+  await s.world.advance(21 * 60_000)
+  await s.world.run(pay(b, 'b', () => undefined))
+  a.client.thaw()
+  token.finish('token')
+  await s.world.run(first)
+  expect(charges).toEqual(expected)
 })

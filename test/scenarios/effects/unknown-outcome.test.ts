@@ -4,6 +4,7 @@ import { idempotentBatch } from 'alonce/batch'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { describe, expect, test, vi } from 'vitest'
+import { onceKey } from '../../../lib/idempotency/key.ts'
 import { sleep } from '../../../lib/runtime.ts'
 import { type Backend, backends } from '../../support/backends.ts'
 import { World } from '../../support/world.ts'
@@ -332,6 +333,20 @@ test('I7 a short extend() does not put off the renewal of a longer lease', async
     return signal.aborted
   })
   expect(await world.run(paid)).toBe(false)
+})
+
+test('I7 extend() prolongs only its own operation, as the guide says', async () => {
+  const world = new World()
+  const store = memoryStore({ runtime: world.client() })
+  const options = { store, key: 1, leaseMs: 3000 }
+  const endOf = async (operation: string) => Object(await store.read(onceKey(operation, { key: 1 }))).expiresAtMs
+  const left = withIdempotency({ ...options, operation: 'outer' }, () =>
+    withIdempotency({ ...options, operation: 'inner' }, async ({ extend }) => {
+      await extend(60_000)
+      return [await endOf('outer'), await endOf('inner')].map((endMs) => endMs - store.now().earliest)
+    }),
+  )
+  expect(await world.run(left)).toEqual([3000, 60_000])
 })
 
 test('I52 a look-up that answers { error: null } has not failed for good', async () => {
