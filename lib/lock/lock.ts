@@ -37,8 +37,7 @@ export interface Lock {
   /**
    * Prolongs the lease by its own length from now. Rarely needed: leases given as a number renew themselves.
    *
-   * @throws LeaseEndedError when the lock is over; AlonceError `STORE_UNAVAILABLE` when the lease goes on as it was,
-   * `CONFIG_INVALID` if it is given a time
+   * @throws LeaseEndedError when the lock is over; AlonceError `STORE_UNAVAILABLE` when the lease goes on as it was
    */
   renew(): Promise<void>
   /**
@@ -172,9 +171,8 @@ export class LeasedLock implements HeldLock {
   readonly remainingMs = (): number => Math.floor(this.#lease.usableMs())
   readonly assertHeld = (): void => this.#lease.assertHeld()
 
-  readonly renew = (ms?: unknown): Promise<void> =>
+  readonly renew = (): Promise<void> =>
     quietAtRelease(this, async () => {
-      if (typeof ms === 'number') throw configInvalid('renew', 'takes no time to add. For work that blocks, raise "leaseMs".')
       this.assertHeld()
       await this.#lease.renew()
       this.assertHeld()

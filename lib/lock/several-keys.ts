@@ -98,9 +98,9 @@ class LockSet implements HeldLock {
     for (const lock of this.#locks) lock.assertHeld()
   }
 
-  readonly renew = (...given: []): Promise<void> =>
+  readonly renew = (): Promise<void> =>
     quietAtRelease(this, async () => {
-      await Promise.all(this.#locks.map((lock) => lock.renew(...given)))
+      await Promise.all(this.#locks.map((lock) => lock.renew()))
     })
 
   readonly release = async (): Promise<void> => {

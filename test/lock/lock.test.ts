@@ -205,12 +205,15 @@ describe('renewal', () => {
     },
   )
 
-  test.each([{ key: 'k' }, { keys: ['a', 'b'] }])('refuses a time, which Redlock would add: %j', async (named) => {
-    const { store } = setUp()
-    const lock = await acquireLock({ store, ...named } as Parameters<typeof acquireLock>[0])
-    await expect(Reflect.apply(lock.renew, lock, [60_000])).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'renew' })
-    await expect(Promise.resolve('work').then(lock.renew)).resolves.toBeUndefined()
-  })
+  test.each([{ key: 'k' }, { keys: ['a', 'b'] }])(
+    'as a callback ignores a number, and does not fail after the work: %j',
+    async (named) => {
+      const { store } = setUp()
+      const lock = await acquireLock({ store, ...named } as Parameters<typeof acquireLock>[0])
+      await expect(Promise.resolve(600_000).then(lock.renew)).resolves.toBeUndefined()
+      expect(lock.remainingMs()).toBeLessThan(60_000)
+    },
+  )
 
   test('by hand that fails leaves the lease as it was', async () => {
     const { world, store, wire } = setUp()

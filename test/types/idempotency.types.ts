@@ -3,6 +3,7 @@
 import type { TransactWriteCommandInput } from '@aws-sdk/lib-dynamodb'
 import {
   type Codec,
+  currentLock,
   currentOperation,
   type IdempotencyOptions,
   makeIdempotent,
@@ -164,6 +165,8 @@ makeIdempotent(async (_id: string) => ({ statusCode: 200 }), {
 })
 
 // What docs/reference/limits.md leaves to the compiler.
+// @ts-expect-error a renewal takes no time to add
+export const longer = currentLock().renew(60_000)
 // @ts-expect-error the id belongs in the step's name
 export const thirdOfStep = currentOperation().checkpoint('charge', () => 1, 'id')
 // @ts-expect-error there is one object of options
