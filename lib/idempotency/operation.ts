@@ -57,7 +57,7 @@ export interface Operation {
    * afterwards; what it throws afterwards reaches the caller, and changes nothing in the record.
    *
    * @param items as for lib-dynamodb's `TransactWriteCommand`; at most 99, and 4 MB
-   * @param result what callers get. It is not sent, so such an item, or a list with one, is refused
+   * @param result what callers get. It is no write: an item, or a list that begins with one, is refused
    * @throws TransactionRefusedError when an item's condition does not hold: nothing was written, the operation goes on;
    * LeaseEndedError when the attempt has ended or lost its record; AlonceError `CONFIG_INVALID`, `RESULT_TOO_LARGE`,
    * `RESULT_NOT_SERIALIZABLE`, `STORE_UNAVAILABLE` (its `maybeApplied` tells whether the operation goes on)

@@ -23,10 +23,11 @@ function copyOf(value: unknown): unknown {
   return Array.isArray(value) ? Object.assign([], copy, { length: value.length }) : copy
 }
 
-/** As the result, a write or a guard would be stored and not sent. */
-const isItem = (value: unknown): boolean => {
-  const { Put, Update, Delete, ConditionCheck } = Object(value)
-  return Boolean((Put ?? Update ?? Delete ?? ConditionCheck)?.TableName)
+/** As the result, a write or a guard would be stored and not sent. Of a list only the first is looked at: a sparse one can be very long. */
+export function refuseItem(result: unknown): void {
+  const { Put, Update, Delete, ConditionCheck } = Object(Array.isArray(result) ? result[0] : result)
+  if ((Put ?? Update ?? Delete ?? ConditionCheck)?.TableName)
+    throw configInvalid('result', 'is an item of a transaction: put it in the first list.')
 }
 
 /**
@@ -44,7 +45,7 @@ export async function completeInTransaction(
   const { call, lease } = claim
   const { transactions } = call.plan.store
   if (!transactions) throw unable(claim)
-  if ([value].flat().some(isItem)) throw configInvalid('result', 'is an item of a transaction: put it in the first list.')
+  refuseItem(value)
   const command = await completionOf(claim, value)
   if (lease.isClosed) throw lease.endedError()
   const timing = claim.startTiming()

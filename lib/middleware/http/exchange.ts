@@ -6,7 +6,7 @@ import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
-import { snapshotOf } from '../../idempotency/transact.ts'
+import { refuseItem, snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
 import { escapePart } from '../../records/key.ts'
@@ -95,6 +95,7 @@ function finding<A>(plan: Plan, answers: Answers<A>): Plan {
 
 /** @throws AlonceError `CONFIG_INVALID`: nothing else can be sent to the next client */
 async function keptOf<A>(value: unknown, answers: Answers<A>, source: 'onCrash' | 'transact' | 'complete'): Promise<unknown> {
+  if (source === 'transact') refuseItem(value)
   if (!answers.isAnswer(value))
     throw configInvalid(
       source,

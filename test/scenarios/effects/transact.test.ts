@@ -1,9 +1,9 @@
 import middy from '@middy/core'
 import { AlonceError, currentOperation, makeIdempotent, type Operation, type Store, withIdempotency } from 'alonce'
 import { idempotentBatch } from 'alonce/batch'
-import { fetchIdempotency } from 'alonce/http'
+import { fetchIdempotency, httpIdempotency } from 'alonce/http'
 import { aloncePlugin, idempotent } from 'alonce/middy'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import type { Transactions } from '../../../lib/stores/transaction.ts'
 import { dynamodbMissing } from '../../support/dynamodb-table.ts'
@@ -816,9 +816,24 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       const call = withIdempotency(options(a), (o) => o.transact([debit], result))
       await expect(s.world.run(call)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'result' })
     }
+    const onHttp = httpIdempotency((_event: object, _context: object) => currentOperation().transact([debit], [credit]), {
+      store: a.store,
+      operation: 'pay',
+    })
+    const event = { rawPath: '/', headers: { 'idempotency-key': 'k1' }, requestContext: { http: { method: 'POST' } }, body: '{}' }
+    await expect(s.world.run(onHttp(event, lambda))).rejects.toMatchObject({ option: 'result' })
     expect(sent(a, 'transact')).toBe(0)
-    const result = [null, { Update: 'none', TableName: 'accounts' }]
+    const result = [{ Update: 'none', TableName: 'accounts' }, null]
     expect(await s.world.run(withIdempotency(options(a), (o) => o.transact([debit], result)))).toEqual(result)
+  })
+
+  test('a result that is a list is not walked to its end: with a client’s id as an index, that would end every lease', async () => {
+    const s = await effectsStage()
+    const codec = { id: 'none', encode: () => new Uint8Array(1), decode: () => undefined }
+    const get = vi.fn()
+    const result = Object.defineProperty([], 1000, { get })
+    await s.world.run(withIdempotency({ ...options(s.actor()), codec }, (o) => o.transact([], result)))
+    expect(get).not.toHaveBeenCalled()
   })
 
   test('with a retention shorter than the lease it is a second transaction that says so, and both live as long as they must', async () => {
