@@ -63,6 +63,15 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect([taken, parsed]).toEqual([['debit', name, twin], sentByClient])
   })
 
+  test('after a deployment a step has its old form, and work that has moved into it is skipped, as the guide says', async () => {
+    const s = await stage(backend)
+    await failing(s, s.actor(), ({ checkpoint }) => checkpoint('charge', () => 'paid'))
+    const captured: string[] = []
+    const charge = () => ({ status: 'paid', captures: captured.push('o1') })
+    const found = await s.world.run(withIdempotency(options(s.actor()), ({ checkpoint }) => checkpoint('charge', charge)))
+    expect([found, captured]).toEqual(['paid', []])
+  })
+
   test('a race of steps keeps its winner only within a step of its own', async () => {
     const s = await stage(backend)
     const a = s.actor()
