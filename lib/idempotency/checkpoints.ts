@@ -266,7 +266,7 @@ export class Checkpoints {
       noteLateResult(store, atMost(store.runtime.timer, lease.recordLeftMs(this.#claim.startTiming().startedAt), sent))
   }
 
-  /** A retry must not find a step without the one that it rests on. Never throws. */
+  /** So that none of these is stored before one that it rests on. Never throws. */
   async #sendInOrder(): Promise<void> {
     this.#isSendingLate = true
     for (const [name, text] of this.#unsent) {

@@ -91,7 +91,11 @@ export interface Leader {
   readonly fence: Fence
 }
 
-/** The leader, as far as the store knows now; `undefined`: there is none whose lease has not ended. */
+/**
+ * The leader, as far as the store knows now; `undefined`: there is none whose lease has not ended.
+ *
+ * @param key the election's `key` itself: `{ key }` would be another key
+ */
 export async function observeLeader(store: Store, key: KeyPart): Promise<Leader | undefined> {
   const record = await store.read(lockKey(key))
   if (record?.kind !== 'lock' || !record.holder || store.now().earliest > record.holder.expiresAtMs) return undefined

@@ -357,3 +357,13 @@ test('I52 a look-up that answers { error: null } has not failed for good', async
   expect(await s.world.run(outcome(withIdempotency(options, reset)))).toMatchObject({ error: { code: 'CONFIG_INVALID' } })
   expect(await s.record('charge', 'p1')).toMatchObject({ status: 'in-progress', hold: true })
 })
+
+test('I52 a look-up that is not awaited ends the operation though it finds nothing, as the guide says', async () => {
+  const s = await stage(backends[0] as Backend)
+  const onCrash = { reconcile: () => ({ result: Promise.resolve(undefined) }) }
+  const options = { ...base(s.actor()), key: 'p1', onError: undefined, onCrash }
+  await s.world.run(outcome(withIdempotency(options, reset)))
+  await s.world.advance(LEASE + GRACE)
+  expect(await s.world.run(withIdempotency(options, reset))).toBeUndefined()
+  expect(await s.record('charge', 'p1')).toMatchObject({ status: 'completed' })
+})
