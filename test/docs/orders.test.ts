@@ -16,6 +16,7 @@ import { World } from '../support/world.ts'
 
 const guide = readFileSync(new URL('../../docs/guides/orders.md', import.meta.url), 'utf8')
 const [, TABLE = '', , RECIPE = '', , MARK = '', , JOB = ''] = guide.split(/```\w*/)
+const DUE = `SELECT id FROM payments ${/`(WHERE .*?)`/.exec(guide)?.[1]}`
 const WITHOUT_HOLD = RECIPE.replace(/^ {2}on(Crash|Error):.*$/gm, '')
 
 type Recipe = (given: object) => (orderId: string, key?: string) => Promise<string>
@@ -239,7 +240,7 @@ test.each([
     `${TABLE} INSERT INTO payments VALUES ('p1', 'o1', 'paid', 1), ('p2', 'o2', 'pending', 1), ('p3', 'o3', 'declined', 1); ${MARK}`,
   )
   const [records, sql] = [memoryStore({ runtime: world.client() }), sqlOf(database)]
-  const due = () => sql(`SELECT id FROM payments ${/`(WHERE .*?)`/.exec(guide)?.[1]}`)
+  const due = () => sql(DUE)
   const sent: string[] = []
   for (const fault of [lost, '', '']) {
     const runtime = world.client()
@@ -258,6 +259,19 @@ test.each([
   }
   expect({ sent, stuck: due().map(({ id }) => id) }).toEqual({ sent: ['p1', 'p2'], stuck })
   for (const key of stuck) expect(await records.read(onceKey('ship', { key }))).toMatchObject({ label: key })
+})
+
+test.each([
+  ['nothing', '', ['old', 'new']],
+  ['it', `UPDATE payments SET shipped = true WHERE id = 'old'`, ['new']],
+])('in a live shop the job sends an old order again unless it is marked first: %s is marked', async (_, marking, expected) => {
+  const job = await compiled(JOB, 'ship')
+  using database = new DatabaseSync(':memory:')
+  database.exec(`${TABLE} INSERT INTO payments VALUES ('old', 'o1', 'paid', 1), ('new', 'o2', 'paid', 1); ${MARK} ${marking}`)
+  const [sql, sent] = [sqlOf(database), [] as string[]]
+  const ship = job({ store: memoryStore(), sql, sendToWarehouse: async (id: string) => sent.push(id) })
+  for (const { id } of sql(DUE)) await ship(String(id))
+  expect(sent).toEqual(expected)
 })
 
 test.each([

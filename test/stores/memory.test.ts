@@ -23,6 +23,13 @@ async function fenceOf(store: MemoryStore, owner: string): Promise<number> {
   return reply.outcome === 'acquired' ? reply.fence : Number.NaN
 }
 
+test('fences begin at 1 in each new store, however late it is made', async () => {
+  const { world, client, store } = open()
+  const first = await fenceOf(store, 'A')
+  await world.advance(DAY_MS)
+  expect([first, await fenceOf(memoryStore({ runtime: client }), 'B')]).toEqual([1, 1])
+})
+
 test('L11 V2 fences of a key rise over its deletion, again and again, with no time passing', async () => {
   const { store } = open()
   const fences: number[] = []

@@ -72,6 +72,13 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect([found, captured]).toEqual(['paid', []])
   })
 
+  test('after a deployment a result has its old form, whatever the new type says, as the guide says', async () => {
+    const s = await stage(backend)
+    await s.world.run(withIdempotency(options(s.actor()), () => 'paid'))
+    const receipt = await s.world.run(withIdempotency(options(s.actor()), () => ({ status: 'paid' })))
+    expect([receipt, receipt.status]).toEqual(['paid', undefined])
+  })
+
   test('a race of steps keeps its winner only within a step of its own', async () => {
     const s = await stage(backend)
     const a = s.actor()

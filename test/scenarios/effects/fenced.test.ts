@@ -159,10 +159,8 @@ describe.skipIf(dynamodbMissing)('a fenced write', () => {
     expect(await s.accounts.read('alice')).toMatchObject({ cents: left })
   })
 
-  test.each([
-    ['its own first copy', 'b', ['b']],
-    ['the late write of another booking', 'a', ['a', 'b']],
-  ])('a write that is refused for %s is booked once by its id, as the guide says', async (_what, early, booked) => {
+  /** A holder that writes the ids of its bookings, if the item has the version that it has read. */
+  async function bookings() {
     const s = await setting()
     const lock = await s.acquire(s.actor())
     const { TableName, key } = s.accounts
@@ -173,13 +171,32 @@ describe.skipIf(dynamodbMissing)('a fenced write', () => {
         new PutCommand(lock.fenced({ TableName, Item, ConditionExpression, ExpressionAttributeValues: { ':read': read } })),
       )
     }
+    return { fence: lock.fence, put, read: async () => Object(await s.accounts.read('alice')) }
+  }
+
+  test.each([
+    ['its own first copy', 'b', ['b']],
+    ['the late write of another booking', 'a', ['a', 'b']],
+  ])('a write that is refused for %s is booked once by its id, as the guide says', async (_what, early, booked) => {
+    const { fence, put, read } = await bookings()
     await put([early], 0)
     expect(await outcome(put(['b'], 0))).toMatchObject({ error: { name: 'ConditionalCheckFailedException' } })
-    const found = Object(await s.accounts.read('alice'))
+    const found = await read()
     // In both cases all that the refused write would have left, but for the id.
-    expect(found).toMatchObject({ cents: 999, version: 1, fence: lock.fence })
+    expect(found).toMatchObject({ cents: 999, version: 1, fence })
     if (!found.ids.includes('b')) await put([...found.ids, 'b'], found.version)
-    expect(await s.accounts.read('alice')).toMatchObject({ ids: booked })
+    expect(await read()).toMatchObject({ ids: booked })
+  })
+
+  test.each([
+    [false, ['a', 'late']],
+    [true, ['a']],
+  ])('the fence lets a holder’s late write in until the version has moved on (%s), as the guide says', async (moves, booked) => {
+    const { put, read } = await bookings()
+    await put(['a'], 0)
+    if (moves) await put(['a'], 1)
+    await outcome(put(['a', 'late'], 1))
+    expect(await read()).toMatchObject({ ids: booked })
   })
 
   test.each(['(attribute_not_exists(pk))', '(cents = cents2) OR (attribute_not_exists(pk))', undefined])(

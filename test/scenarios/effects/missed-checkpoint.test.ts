@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { AlonceError, type AlonceEvent, type CrashedAttempt, currentOperation, withIdempotency } from 'alonce'
+import { AlonceError, type AlonceEvent, type CrashedAttempt, currentOperation, type Reconcile, withIdempotency } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { describe, expect, test } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
@@ -234,49 +234,22 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     expect([...effects]).toEqual(['refund'])
   })
 
-  test.each([
-    ['retry', ['refund', 'ship']],
-    ['hold', ['refund']],
-  ] as const)(
-    'I11 if the process ends before the store is back, only a hold keeps the decision: onCrash %s',
-    async (onCrash, expected) => {
-      const s = await stage(backend)
-      const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
-      const effects: string[] = []
-      const order = ({ store, onEvent }: Actor, lookAtStock: () => boolean): Promise<unknown> =>
-        withIdempotency({ store, operation: 'order', key: 1, onCrash, onEvent }, async ({ checkpoint }) => {
-          const step = (await checkpoint('in-stock', lookAtStock)) ? 'ship' : 'refund'
-          await checkpoint(step, () => void effects.push(step))
-        })
-      const soldOut = (): boolean => {
-        a.wire.cut('throttle')
-        return false
-      }
-      void outcome(order(a, soldOut))
-      await s.world.advance(25_000)
-      a.client.kill()
-      await s.world.advance(70_000)
-      await s.world.run(outcome(order(b, () => true)))
-      expect(effects).toEqual(expected)
-    },
-  )
-
-  test.each([
-    [{ refund: null }, ['refund', 'ship']],
-    [{ refund: null, 'in-stock': false }, ['refund']],
-  ])('I11 a reconcile keeps a decision that was not stored only if it notes that too: %j', async (notes, expected) => {
+  /** An order is refunded, and its process ends before the store has its decision. The next attempt finds the goods in stock. */
+  async function effectsAfterLostDecision(
+    onCrash: 'retry' | 'hold' | { reconcile: Reconcile<void> },
+    decide = (look: () => boolean, _actor: Actor) => currentOperation().checkpoint('in-stock', look),
+  ): Promise<string[]> {
     const s = await stage(backend)
     const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
     const effects: string[] = []
-    const reconcile = async () => {
-      for (const [name, value] of Object.entries(notes)) await currentOperation().checkpoint(name, () => value)
-      return 'retry' as const
-    }
-    const order = ({ store, onEvent }: Actor, lookAtStock: () => boolean): Promise<unknown> =>
-      withIdempotency({ store, operation: 'order', key: 1, onCrash: { reconcile }, onEvent }, async ({ checkpoint }) => {
-        const step = (await checkpoint('in-stock', lookAtStock)) ? 'ship' : 'refund'
-        await checkpoint(step, () => void effects.push(step))
-      })
+    const order = (actor: Actor, lookAtStock: () => boolean): Promise<unknown> =>
+      withIdempotency(
+        { store: actor.store, operation: 'order', key: 1, onCrash, onEvent: actor.onEvent },
+        async ({ checkpoint }) => {
+          const step = (await decide(lookAtStock, actor)) ? 'ship' : 'refund'
+          await checkpoint(step, () => void effects.push(step))
+        },
+      )
     const soldOut = (): boolean => {
       a.wire.cut('throttle')
       return false
@@ -285,8 +258,74 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     await s.world.advance(25_000)
     a.client.kill()
     await s.world.advance(70_000)
-    await s.world.run(order(b, () => true))
-    expect(effects).toEqual(expected)
+    await s.world.run(outcome(order(b, () => true)))
+    return effects
+  }
+
+  test.each([
+    ['retry', ['refund', 'ship']],
+    ['hold', ['refund']],
+  ] as const)(
+    'I11 if the process ends before the store is back, only a hold keeps the decision: onCrash %s',
+    async (onCrash, expected) => {
+      expect(await effectsAfterLostDecision(onCrash)).toEqual(expected)
+    },
+  )
+
+  test.each([
+    [{ refund: null }, ['refund', 'ship']],
+    [{ refund: null, 'in-stock': false }, ['refund']],
+  ])('I11 a reconcile keeps a decision that was not stored only if it notes that too: %j', async (notes, expected) => {
+    const reconcile = async () => {
+      for (const [name, value] of Object.entries(notes)) await currentOperation().checkpoint(name, () => value)
+      return 'retry' as const
+    }
+    expect(await effectsAfterLostDecision({ reconcile })).toEqual(expected)
+  })
+
+  test.each([
+    ['none', false, ['refund', 'ship']],
+    ['one', true, ['refund']],
+  ])('I11 a note keeps the decision of an inner operation only if a step is around it: %s', async (_, isInStep, expected) => {
+    const reconcile = async () => {
+      await currentOperation().checkpoint('in-stock', () => false)
+      await currentOperation().checkpoint('refund', () => null)
+      return 'retry' as const
+    }
+    const decide = (look: () => boolean, { store, onEvent }: Actor) => {
+      const inner = () => withIdempotency({ store, operation: 'stock', key: 1, onEvent }, look)
+      return isInStep ? currentOperation().checkpoint('in-stock', inner) : inner()
+    }
+    expect(await effectsAfterLostDecision({ reconcile }, decide)).toEqual(expected)
+  })
+
+  test('I11 reconcile may find an effect among the steps, and not the decision before it', async () => {
+    const s = await stage(backend)
+    const [a, b] = [await s.actorAtWork(), await s.actorAtWork()]
+    const store = overriding(a.store, {
+      execute: (command, options) =>
+        command.type === 'once.checkpoint' && command.name === 'in-stock'
+          ? Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'Throttled.', { maybeApplied: false }))
+          : a.store.execute(command, options),
+    })
+    const seen: object[] = []
+    const reconcile = ({ checkpoints }: CrashedAttempt) => {
+      seen.push(checkpoints)
+      return 'hold' as const
+    }
+    const options = { operation: 'order', key: 1, onCrash: { reconcile }, onEvent: a.onEvent }
+    void outcome(
+      withIdempotency({ ...options, store }, async ({ checkpoint }) => {
+        await checkpoint('in-stock', () => false)
+        await checkpoint('refund', () => 'refunded')
+        await never
+      }),
+    )
+    await s.world.advance(25_000)
+    a.client.kill()
+    await s.world.advance(70_000)
+    await s.world.run(outcome(withIdempotency({ ...options, store: b.store }, () => 'shipped')))
+    expect(seen).toEqual([{ refund: 'refunded' }])
   })
 
   test('I11 it is sent until it is stored, though the store stumbles once more', async () => {

@@ -827,6 +827,16 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(await s.world.run(withIdempotency(options(a), (o) => o.transact([debit], result)))).toEqual(result)
   })
 
+  test('a write in another form in that place is stored and not sent, as the guide says', async () => {
+    const s = await effectsStage()
+    const credit = s.accounts.add('bob', 5)
+    for (const [key, result] of Object.entries({ list: { TransactItems: [credit] }, bare: credit.Update })) {
+      const call = withIdempotency({ ...options(s.actor()), key }, (o) => o.transact([s.accounts.add('alice', -5)], result))
+      expect(await s.world.run(call)).toEqual(result)
+    }
+    expect([await s.accounts.read('alice'), await s.accounts.read('bob')]).toMatchObject([{ cents: -10 }, undefined])
+  })
+
   test('a result that is a list is not walked to its end: with a client’s id as an index, that would end every lease', async () => {
     const s = await effectsStage()
     const codec = { id: 'none', encode: () => new Uint8Array(1), decode: () => undefined }

@@ -98,6 +98,7 @@ describe.each(backends)('leaders, on $name', (backend) => {
     expect(all.map(({ log }) => log).filter((log) => log.length > 0)).toEqual([['leads']])
     const leader = await observeLeader(onlooker.store, 'office')
     expect(leader?.label).toBe(['a', 'b', 'c'][all.findIndex(({ log }) => log.length > 0)])
+    expect(await observeLeader(onlooker.store, { key: 'office' })).toBeUndefined() // an object is a key too, and another
     for (const { stop } of all) stop()
     await world.run(Promise.all(all.map(({ done }) => done)))
   })
