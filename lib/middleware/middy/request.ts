@@ -125,12 +125,17 @@ export function define(request: MiddyRequest, name: string, { initial, onGet, on
 export async function endReturned(request: MiddyRequest, by: symbol): Promise<void> {
   const value = await resultOf(() => request.response)
   // A query of an ORM would run again when middy waits for it.
-  if (value !== request.response) request.response = value
+  respond(request, value)
   const mine = takeOut(request, by)
   if (!mine) return
   // A time-out's answer is not the handler's.
   if (isStillRunning(request)) await mine.end({ as: 'still-running' })
-  else request.response = await mine.end({ as: 'returned', value })
+  else respond(request, await mine.end({ as: 'returned', value }))
+}
+
+/** Only a change: the plugin takes an `undefined` that is assigned for the beginning of a failure. */
+function respond(request: MiddyRequest, value: unknown): void {
+  if (value !== request.response) request.response = value
 }
 
 /** The end of `by`'s own part, when middy calls its `onError`: also for what an earlier or later middleware has thrown. */

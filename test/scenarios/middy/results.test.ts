@@ -1,5 +1,5 @@
 import { makeIdempotent } from 'alonce'
-import { idempotent, locked } from 'alonce/middy'
+import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
 import { hosts, open, type Payment, payment } from './stage.ts'
 
@@ -25,6 +25,24 @@ describe.each(hosts)('keys and results on $name under middy $major', (host) => {
       })
     expect(await s.call(handler, payment('p1'))).toEqual(value)
     expect(await s.call(handler, payment('p1'))).toEqual(value)
+    expect(runs).toBe(1)
+  })
+
+  test('I32 a handler that returns nothing under locked() has not failed, though a middleware clears the error and answers', async () => {
+    const s = await open(host)
+    let runs = 0
+    const respond = (request: { error: unknown }) => {
+      request.error = null
+      return { statusCode: 204 }
+    }
+    const handler = s
+      .middy(aloncePlugin())
+      .use(idempotent(s.once))
+      .use({ after: respond })
+      .use(locked(s.alone))
+      .handler(async () => void runs++)
+    await s.call(handler, payment('p1'))
+    await s.call(handler, payment('p1'))
     expect(runs).toBe(1)
   })
 
