@@ -10,11 +10,12 @@ interface Handled extends Pick<OwnedOperation, 'transact'> {
   readonly claim: Claim
   readonly checkpoints: Checkpoints
   readonly isAtWork: boolean
+  hearOf(store: object): Promise<void> | undefined
   completeWithin<R>(transaction: object, result: R): Promise<R>
 }
 
 const LEASE = Symbol('lease')
-const IS_AT_WORK = Symbol('isAtWork')
+const ATTEMPT = Symbol('attempt')
 /** One getter for all handles, and a member of each, so that a handle can be spread or copied. */
 const SIGNAL = {
   enumerable: true,
@@ -40,7 +41,7 @@ class Handle implements OwnedOperation {
   readonly transact: OwnedOperation['transact']
   readonly complete: OwnedOperation['complete']
   readonly [LEASE]: Claim['lease']
-  readonly [IS_AT_WORK]: () => boolean
+  readonly [ATTEMPT]: () => Handled
 
   constructor(attempt: Handled) {
     const { call, started, lease, owner } = attempt.claim
@@ -50,15 +51,15 @@ class Handle implements OwnedOperation {
     this.fence = started.fence
     this.attempt = started.attempt
     this.downstreamKey = downstreamKeys(key, started.epoch)
-    this.extend = (ms) =>
-      lease.renew(checkedMs(ms, plan)).then(() => {
-        if (lease.hasEndedEarly) throw lease.endedError()
-      })
+    this.extend = async (ms) => {
+      await lease.renew(checkedMs(ms, plan))
+      if (lease.hasEndedEarly) throw lease.endedError()
+    }
     this.checkpoint = (name, fn) => attempt.checkpoints.take(name, fn)
     this.transact = (items, result) => attempt.transact(items, result)
     this.complete = (result, options) => attempt.completeWithin(options?.within, result)
     this[LEASE] = lease
-    this[IS_AT_WORK] = () => attempt.isAtWork
+    this[ATTEMPT] = () => attempt
     Object.defineProperty(this, 'signal', SIGNAL)
   }
 
@@ -67,7 +68,11 @@ class Handle implements OwnedOperation {
   }
 
   get isAtWork(): boolean {
-    return this[IS_AT_WORK]()
+    return this[ATTEMPT]().isAtWork
+  }
+
+  hearOf(store: object): Promise<void> | undefined {
+    return this[ATTEMPT]().hearOf(store)
   }
 }
 

@@ -118,7 +118,6 @@ describe('the seam for middleware', () => {
     const s = seam()
     const { handle } = running(await s.begin())
     await expect(handle.extend(0)).resolves.toBeUndefined()
-    for (const ms of [-1, Number.NaN, 86_400_001])
-      await expect(async () => handle.extend(ms)).rejects.toMatchObject({ option: 'ms' })
+    for (const ms of [-1, Number.NaN, 86_400_001]) await expect(handle.extend(ms)).rejects.toMatchObject({ option: 'ms' })
   })
 })

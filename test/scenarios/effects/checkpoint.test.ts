@@ -72,6 +72,46 @@ describe.each(backends)('recovery points on $name', (backend) => {
     expect([found, captured]).toEqual(['paid', []])
   })
 
+  test('work that a deployment has moved out of a stored step is done again, as the guide says', async () => {
+    const s = await stage(backend)
+    const done: string[] = []
+    await failing(s, s.actor(), ({ checkpoint }) => checkpoint('charge', () => done.push('charge', 'credit')))
+    await failing(s, s.actor(), async ({ checkpoint }) => {
+      for (const step of ['charge', 'credit']) await checkpoint(step, () => done.push(step))
+    })
+    expect(done).toEqual(['charge', 'credit', 'credit'])
+  })
+
+  test.each([
+    [false, 5],
+    [true, 2],
+  ])(
+    'operations within one that has ended still start, unless it looks at its signal (%s), as the guide says',
+    async (looks, paid) => {
+      const s = await stage(backend)
+      const a = s.actor()
+      let payouts = 0
+      const payroll = withIdempotency({ ...options(a), timeoutMs: 15_000 }, async ({ signal, downstreamKey }) => {
+        for (const id of 'abcde') {
+          if (looks) signal.throwIfAborted()
+          await withIdempotency({ ...options(a), operation: 'payout', key: downstreamKey(id) }, () => payouts++)
+          await sleep(a.client.timer, 10_000)
+        }
+      })
+      await s.world.run(outcome(payroll))
+      expect(payouts).toBe(paid)
+    },
+  )
+
+  test('a step keeps a result that the storeWhen of an operation within it has refused, as the guide says', async () => {
+    const s = await stage(backend)
+    const [a, answers] = [s.actor(), ['busy', 'booked']]
+    const book = () =>
+      withIdempotency({ ...options(a), operation: 'book', storeWhen: (r) => r !== 'busy' }, () => answers.shift())
+    await failing(s, a, ({ checkpoint }) => checkpoint('book', book))
+    expect(await s.world.run(withIdempotency(options(a), ({ checkpoint }) => checkpoint('book', book)))).toBe('busy')
+  })
+
   test('after a deployment a result has its old form, whatever the new type says, as the guide says', async () => {
     const s = await stage(backend)
     await s.world.run(withIdempotency(options(s.actor()), () => 'paid'))
