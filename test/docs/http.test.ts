@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { currentOperation } from 'alonce'
+import { currentOperation, makeIdempotent } from 'alonce'
 import { fetchIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { expect, test } from 'vitest'
@@ -80,3 +80,15 @@ test('docs/guides/http.md: a request that its first step has kept is paid as it 
     await pay(new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'k1', cents } }))
   expect(effects).toEqual(['debit 1', 'payout 1'])
 })
+
+test.each(['00000000-0000-0000-0000-000000000000', 'None', '{{$guid}}'])(
+  'a broken client’s %s is refused by alonce/http, and is a key like any other to makeIdempotent',
+  async (key) => {
+    const options = { store: memoryStore(), operation: 'pay', onEvent: () => undefined }
+    const post = new Request('https://example.com', { method: 'POST', headers: { 'Idempotency-Key': key } })
+    expect((await fetchIdempotency(() => new Response(), options)(post)).status).toBe(400)
+    let payments = 0
+    const pay = makeIdempotent(async (_key: string) => ++payments, { ...options, key: (key) => key })
+    expect([await pay(key), await pay(key)]).toEqual([1, 1])
+  },
+)

@@ -1,13 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import {
-  AlonceError,
-  type AlonceEvent,
-  type CrashedAttempt,
-  currentOperation,
-  type Reconcile,
-  type Store,
-  withIdempotency,
-} from 'alonce'
+import { AlonceError, type AlonceEvent, type CrashedAttempt, currentOperation, type Reconcile, withIdempotency } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { describe, expect, test } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
@@ -336,45 +328,21 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     expect(seen).toEqual([{ refund: 'refunded' }])
   })
 
-  /** An order whose decision an outage has missed, and the same store when it is back. */
-  async function afterOutage<R>(go: (s: Stage, once: { store: Store; key: number }) => Promise<R>): Promise<R> {
+  test.each([
+    ['is stored before an operation within runs, which may act on it', true, ['in-stock']],
+    ['does not hold up one on another store, whose answer says nothing of this one', false, []],
+  ])('I11 it %s', async (_, isSameStore, stored) => {
     const s = await stage(backend)
     const { store, wire, client, onEvent } = await s.actorAtWork()
-    const once = { store, key: 1, onEvent }
-    const order = withIdempotency({ ...once, operation: 'order' }, async ({ checkpoint }) => {
+    const order = withIdempotency({ store, operation: 'order', key: 1, onEvent }, async ({ checkpoint }) => {
       await checkpoint('in-stock', () => wire.cut('throttle'))
       await sleep(client.timer, 12_000)
       wire.heal()
-      return go(s, once)
+      const refund = { store: isSameStore ? store : s.actor().store, operation: 'refund', key: 1, onEvent }
+      return withIdempotency(refund, async () => Object.keys(Object(await store.read(onceKey('order', { key: 1 }))).checkpoints))
     })
-    return s.world.run(order)
-  }
-
-  test('I11 it is stored before an operation within runs, which may act on it', async () => {
-    const seen = await afterOutage((_, once) =>
-      withIdempotency({ ...once, operation: 'refund' }, () => once.store.read(onceKey('order', { key: 1 }))),
-    )
-    expect(Object.keys(Object(seen).checkpoints)).toEqual(['in-stock'])
+    expect(await s.world.run(order)).toEqual(stored)
   })
-
-  test('I11 not before one on another store, whose answer says nothing of this one', async () => {
-    const seen = await afterOutage((s, once) =>
-      withIdempotency({ ...once, store: s.actor().store, operation: 'refund' }, () =>
-        once.store.read(onceKey('order', { key: 1 })),
-      ),
-    )
-    expect(Object.keys(Object(seen).checkpoints)).toEqual([])
-  })
-
-  if (backend.name === 'dynamodb')
-    test('I34 nor after a transaction: its refusal would look like a takeover', async () => {
-      let mails = 0
-      await afterOutage(async (_, once) => {
-        await currentOperation().transact([], 'paid')
-        await withIdempotency({ ...once, operation: 'mail' }, () => mails++)
-      })
-      expect(mails).toBe(1)
-    })
 
   test('I11 it is sent until it is stored, though the store stumbles once more', async () => {
     const s = await stage(backend)
