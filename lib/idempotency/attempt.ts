@@ -86,12 +86,6 @@ export class Attempt {
     return end && this.giveBack().then(() => end)
   }
 
-  /** See `Signalling.hearOf`. After a transaction the record takes no steps, and would say that it is lost. */
-  hearOf(store: object): Promise<void> | undefined {
-    if (store !== this.claim.call.plan.store || this.#ended || this.#transaction || this.#transacted) return undefined
-    return this.#checkpoints?.catchUpTogether()
-  }
-
   /** See `Operation.transact`. */
   async transact<R>(items: readonly TransactItem[], result: R): Promise<R> {
     const { lease } = this.claim

@@ -143,9 +143,8 @@ export class Checkpoints {
     for (const sent of await this.#sendUnsent(patienceMs)) if ('reason' in sent && !isUnstorable(sent.reason)) throw sent.reason
   }
 
-  /** Steps that end together would else each send them all. Never rejects. */
-  catchUpTogether(): Promise<void> | undefined {
-    if (this.#unsent.size === 0) return undefined
+  /** Steps that end together would else each send them all. */
+  #catchUpTogether(): Promise<void> {
     this.#catchingUp ??= this.catchUp(this.#patienceMs ?? this.#sparedMs())
       .catch(() => {
         this.#patienceMs = 0
@@ -185,7 +184,7 @@ export class Checkpoints {
     this.failedForGood.delete(name)
     const kept = await this.#save(name, value)
     // The store answers again. An event has told of them, and the next step tries once more.
-    if (!this.#unsent.has(name)) await this.catchUpTogether()
+    if (!this.#unsent.has(name) && this.#unsent.size > 0) await this.#catchUpTogether()
     this.#claim.lease.look()
     return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
   }

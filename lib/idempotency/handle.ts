@@ -10,12 +10,11 @@ interface Handled extends Pick<OwnedOperation, 'transact'> {
   readonly claim: Claim
   readonly checkpoints: Checkpoints
   readonly isAtWork: boolean
-  hearOf(store: object): Promise<void> | undefined
   completeWithin<R>(transaction: object, result: R): Promise<R>
 }
 
 const LEASE = Symbol('lease')
-const ATTEMPT = Symbol('attempt')
+const IS_AT_WORK = Symbol('isAtWork')
 /** One getter for all handles, and a member of each, so that a handle can be spread or copied. */
 const SIGNAL = {
   enumerable: true,
@@ -41,7 +40,7 @@ class Handle implements OwnedOperation {
   readonly transact: OwnedOperation['transact']
   readonly complete: OwnedOperation['complete']
   readonly [LEASE]: Claim['lease']
-  readonly [ATTEMPT]: () => Handled
+  readonly [IS_AT_WORK]: () => boolean
 
   constructor(attempt: Handled) {
     const { call, started, lease, owner } = attempt.claim
@@ -51,15 +50,15 @@ class Handle implements OwnedOperation {
     this.fence = started.fence
     this.attempt = started.attempt
     this.downstreamKey = downstreamKeys(key, started.epoch)
-    this.extend = async (ms) => {
-      await lease.renew(checkedMs(ms, plan))
-      if (lease.hasEndedEarly) throw lease.endedError()
-    }
+    this.extend = (ms) =>
+      lease.renew(checkedMs(ms, plan)).then(() => {
+        if (lease.hasEndedEarly) throw lease.endedError()
+      })
     this.checkpoint = (name, fn) => attempt.checkpoints.take(name, fn)
     this.transact = (items, result) => attempt.transact(items, result)
     this.complete = (result, options) => attempt.completeWithin(options?.within, result)
     this[LEASE] = lease
-    this[ATTEMPT] = () => attempt
+    this[IS_AT_WORK] = () => attempt.isAtWork
     Object.defineProperty(this, 'signal', SIGNAL)
   }
 
@@ -68,11 +67,7 @@ class Handle implements OwnedOperation {
   }
 
   get isAtWork(): boolean {
-    return this[ATTEMPT]().isAtWork
-  }
-
-  hearOf(store: object): Promise<void> | undefined {
-    return this[ATTEMPT]().hearOf(store)
+    return this[IS_AT_WORK]()
   }
 }
 

@@ -110,8 +110,6 @@ export async function beginOperation(plan: Plan, input: CallInput): Promise<Call
 
 async function started(attempt: Attempt, around: readonly Signalling[]): Promise<CallDecision> {
   const { call, started } = attempt.claim
-  // This one may act on what a step of theirs has decided.
-  for (const outer of around) await outer.hearOf?.(call.plan.store)
   const decide = call.plan.reconcile
   const decision: CallDecision = decide && started.crashed ? await reconcile(attempt, decide) : { kind: 'run', attempt }
   if (decision.kind !== 'run') return decision

@@ -33,7 +33,8 @@ export interface Operation {
    * Makes the lease last at least `ms` (0 to a day) from now, as far as `timeoutMs` and the invocation go. Locks and other
    * operations, around it or within it, keep their own leases: for work that blocks, raise their `leaseMs`.
    *
-   * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `STORE_UNAVAILABLE`
+   * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `STORE_UNAVAILABLE`, and at once, not
+   * by its promise, `CONFIG_INVALID` for another `ms`
    */
   extend(ms: number): Promise<void>
   /**

@@ -214,8 +214,6 @@ export interface Signalling {
   readonly hasEndedEarly?: boolean
   /** Of an attempt: it has neither ended nor been stopped, or a step is under way. */
   readonly isAtWork?: boolean
-  /** Of an attempt: this store has just answered. It sends the steps that an outage has missed. Never rejects. */
-  hearOf?(store: object): Promise<void> | undefined
 }
 
 /** The one that the calling code runs under, of whichever copy of this package. */

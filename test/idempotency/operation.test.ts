@@ -118,6 +118,8 @@ describe('the seam for middleware', () => {
     const s = seam()
     const { handle } = running(await s.begin())
     await expect(handle.extend(0)).resolves.toBeUndefined()
-    for (const ms of [-1, Number.NaN, 86_400_001]) await expect(handle.extend(ms)).rejects.toMatchObject({ option: 'ms' })
+    // At once: a rejection that nobody awaits would end the process after the charge, at every delivery.
+    for (const ms of [-1, Number.NaN, 86_400_001])
+      expect(() => handle.extend(ms)).toThrow(expect.objectContaining({ option: 'ms' }))
   })
 })

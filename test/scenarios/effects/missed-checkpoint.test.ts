@@ -55,6 +55,26 @@ test('I11 large steps that an outage has bunched are sent again in turn, and the
   expect(missedAt.filter((key) => key > 50)).toEqual([])
 })
 
+test('I11 an inner operation has all of its timeoutMs, though the record around it takes no step', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const memory = memoryStore({ runtime })
+  const store = overriding(memory, {
+    execute: (command, options) =>
+      command.type === 'once.checkpoint'
+        ? sleep(runtime.timer, 5000).then(() => Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'No answer.')))
+        : memory.execute(command, options),
+  })
+  const once = { store, key: 1, onEvent: () => undefined }
+  const payroll = withIdempotency({ ...once, operation: 'payroll' }, async ({ checkpoint }) => {
+    await checkpoint('list', () => ['ann'])
+    return withIdempotency({ ...once, operation: 'payout', timeoutMs: 12_000 }, ({ signal }) =>
+      sleep(runtime.timer, 9000).then(() => (signal.aborted ? 'cut off' : 'paid')),
+    )
+  })
+  expect(await world.run(payroll)).toBe('paid')
+})
+
 test('I11 a large step that never gets through is not sent for as long as its attempt lasts: its tries may keep renewals out', async () => {
   const world = new World()
   const runtime = world.client()
@@ -328,20 +348,17 @@ describe.each(backends)('a checkpoint that an outage has missed, on $name', (bac
     expect(seen).toEqual([{ refund: 'refunded' }])
   })
 
-  test.each([
-    ['is stored before an operation within runs, which may act on it', true, ['in-stock']],
-    ['does not hold up one on another store, whose answer says nothing of this one', false, []],
-  ])('I11 it %s', async (_, isSameStore, stored) => {
+  test('I11 an operation within does not send it, and may act on what is not stored, as the guide says', async () => {
     const s = await stage(backend)
     const { store, wire, client, onEvent } = await s.actorAtWork()
     const order = withIdempotency({ store, operation: 'order', key: 1, onEvent }, async ({ checkpoint }) => {
       await checkpoint('in-stock', () => wire.cut('throttle'))
       await sleep(client.timer, 12_000)
       wire.heal()
-      const refund = { store: isSameStore ? store : s.actor().store, operation: 'refund', key: 1, onEvent }
+      const refund = { store, operation: 'refund', key: 1, onEvent }
       return withIdempotency(refund, async () => Object.keys(Object(await store.read(onceKey('order', { key: 1 }))).checkpoints))
     })
-    expect(await s.world.run(order)).toEqual(stored)
+    expect(await s.world.run(order)).toEqual([])
   })
 
   test('I11 it is sent until it is stored, though the store stumbles once more', async () => {

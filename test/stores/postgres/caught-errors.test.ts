@@ -61,21 +61,6 @@ describe.skipIf(serverMissing('postgres'))('a function that catches the failure 
     expect(await call.catch(({ code }) => code)).toBe(told)
   })
 
-  test('I34 an operation within runs after the COMMIT, though the record no longer takes a step that was missed', async () => {
-    const { within, line, options } = await setUp()
-    const mail = vi.fn()
-    await withIdempotency({ ...options, key: 'p1', leaseMs: 4000, onEvent: () => undefined }, async (operation) => {
-      await operation.checkpoint('quote', () => {
-        line.failures = Number.POSITIVE_INFINITY
-      })
-      await operation.complete('paid', { within })
-      await within.query('COMMIT')
-      line.failures = 0
-      await withIdempotency({ ...options, operation: 'mail', key: 'p1' }, () => void mail())
-    })
-    expect(mail).toHaveBeenCalledOnce()
-  })
-
   test('I34 complete without a transaction says what it needs', async () => {
     const { options } = await setUp()
     const call = withIdempotency({ ...options, key: 'p1' }, (operation) => operation.complete('paid', undefined as never))
