@@ -20,3 +20,17 @@ test.each([
   await world.advance(2 * DAY_MS)
   expect([duplicate, await payout(6, 'paid')]).toEqual(answers)
 })
+
+// An order was charged, found sold out and refunded after the backup. Now the goods are back, and a duplicate comes.
+test.each([
+  ['its error', 'store', 'SoldOut'],
+  ['its steps alone', 'retry', 'shipped'],
+] as const)('O14 an operation that has failed for good, recorded with %s', async (_what, onError, answer) => {
+  const order = { store: memoryStore(), operation: 'order', key: 1, onEvent: () => undefined }
+  const script = withIdempotency({ ...order, onError }, async ({ checkpoint }) => {
+    await checkpoint('charge', () => 'ch_1')
+    throw Object.assign(new Error('Sold out.'), { name: 'SoldOut' })
+  })
+  await expect(script).rejects.toThrow('Sold out.')
+  expect(await withIdempotency(order, () => 'shipped').catch(({ name }) => name)).toBe(answer)
+})
