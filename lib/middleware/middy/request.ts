@@ -133,9 +133,12 @@ export async function endReturned(request: MiddyRequest, by: symbol): Promise<vo
   else respond(request, await mine.end({ as: 'returned', value }))
 }
 
-/** Only a change: the plugin takes an `undefined` that is assigned for the beginning of a failure. */
+/** The plugin takes an `undefined` that is assigned for the beginning of a failure. Ours is none. */
 function respond(request: MiddyRequest, value: unknown): void {
-  if (value !== request.response) request.response = value
+  if (value === request.response) return
+  request.response = value
+  const { trace } = registryOf(request)
+  if (trace) trace.isEmptied = false
 }
 
 /** The end of `by`'s own part, when middy calls its `onError`: also for what an earlier or later middleware has thrown. */

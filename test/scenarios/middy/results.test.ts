@@ -28,7 +28,11 @@ describe.each(hosts)('keys and results on $name under middy $major', (host) => {
     expect(runs).toBe(1)
   })
 
-  test('I32 a handler that returns nothing under locked() has not failed, though a middleware clears the error and answers', async () => {
+  test.each([
+    ['nothing', (work: () => void) => async () => work()],
+    // biome-ignore lint/suspicious/noThenProperty: as a query of an ORM
+    ['a thenable of nothing', (work: () => void) => () => ({ then: (done: (value: unknown) => void) => done(work()) })],
+  ])('I32 a handler that returns %s under locked() has not failed, though an `after` clears the error', async (_, doing) => {
     const s = await open(host)
     let runs = 0
     const respond = (request: { error: unknown }) => {
@@ -40,7 +44,7 @@ describe.each(hosts)('keys and results on $name under middy $major', (host) => {
       .use(idempotent(s.once))
       .use({ after: respond })
       .use(locked(s.alone))
-      .handler(async () => void runs++)
+      .handler(doing(() => void runs++) as () => Promise<void>)
     await s.call(handler, payment('p1'))
     await s.call(handler, payment('p1'))
     expect(runs).toBe(1)

@@ -1,5 +1,7 @@
-import { currentLock, currentOperation, makeIdempotent, makeLocked } from 'alonce'
+import { currentLock, currentOperation, makeIdempotent, makeLocked, withLock } from 'alonce'
+import { aloncePlugin, idempotent } from 'alonce/middy'
 import { describe, expect, test } from 'vitest'
+import { sleep } from '../../../lib/runtime.ts'
 import { outcome, work } from '../idempotency/stage.ts'
 import { answering, hosts, invocation, open, type Payment, payment } from './stage.ts'
 
@@ -63,4 +65,25 @@ describe.each(hosts)('wrappers inside middy $major on $name', (host) => {
     expect(await s.record('charge', 'p1')).toMatchObject({ status: 'completed' })
     expect(await s.call(handler, payment('p1'))).toBe('paid after all')
   })
+
+  test.each([
+    [true, 0],
+    [false, 1],
+  ])(
+    'a lock that is awaited beyond the end of idempotent() knows of it by the context (%s), as the guide says',
+    async (passes, runs) => {
+      const s = await open(host)
+      const other = s.actor()
+      void withLock({ store: other.store, key: 'a1' }, () => sleep(other.client.timer, 20_000))
+      await s.world.advance(1000)
+      let debits = 0
+      const debit = makeLocked(async (_: Payment, _context?: object) => debits++, { ...s.alone, key: 'a1', waitMs: 60_000 })
+      const handler = s
+        .middy({ ...aloncePlugin(), timeoutEarlyInMillis: 0 })
+        .use(idempotent({ ...s.once, timeoutMs: 10_000 }))
+        .handler((event: Payment, context) => debit(event, passes ? context : undefined))
+      await Promise.allSettled([s.call(handler, payment('p1'), invocation(300_000).context)])
+      expect(debits).toBe(runs)
+    },
+  )
 })
