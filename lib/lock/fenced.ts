@@ -91,11 +91,10 @@ export function fenced<W extends FencedWrite>(write: W, fence: Fence, options: F
 /** DynamoDB refuses two pairs of parentheses around one expression. */
 function enclosed(condition: string): string {
   let depth = 0
-  for (const sign of condition.trim().slice(0, -1)) {
-    depth += sign === '(' ? 1 : sign === ')' ? -1 : 0
-    if (depth === 0) return `(${condition})`
-  }
-  return condition
+  const depths = Array.from(condition.trim(), (sign) => (depth += sign === '(' ? 1 : sign === ')' ? -1 : 0))
+  // Ours would make `a) OR (b` valid, with the fence on one side of the OR.
+  if (depths.includes(-1)) throw configInvalid('ConditionExpression', 'has a ")" without its "(".')
+  return depths.slice(0, -1).includes(0) ? `(${condition})` : condition
 }
 
 function attributeOf(options: FencedOptions): string {

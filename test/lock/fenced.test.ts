@@ -43,6 +43,11 @@ describe('a fenced write', () => {
     expect(fenced(enclosedTwice, fence).ConditionExpression).toBe(`((cents > :c) OR (vip = :yes)) AND ${CONDITION}`)
   })
 
+  test('a condition that closes more than it has opened is refused: in parentheses it would be valid, and go round the fence', () => {
+    const write = { TableName, Item: Key, ConditionExpression: ['cents > :c', 'vip = :yes'].join(') OR (') }
+    expect(() => fenced(write, fence)).toThrow(expect.objectContaining({ option: 'ConditionExpression' }))
+  })
+
   test('the caller’s names and values stay, even when they are ours', () => {
     const write = {
       TableName,

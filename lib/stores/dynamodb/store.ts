@@ -75,6 +75,8 @@ class DynamoDBStore implements Store {
   readonly #values: LargeValues | undefined
   /** The last read that was sent to learn the time. */
   #firstRead: { readonly since: ClockReading; readonly over: Promise<void> } | undefined
+  /** Nothing begins until a read has succeeded: a table without the sort key would take a begin, but no result. */
+  #hasRead = false
 
   constructor(settings: Settings, kinds: Kinds) {
     const { runtime, tableName: name, namespace } = settings
@@ -118,6 +120,7 @@ class DynamoDBStore implements Store {
   async read(key: RecordKey, options: SendOptions = {}): Promise<AlonceRecord | undefined> {
     const call = this.#call(options)
     const record = await this.#head(key, call).read()
+    this.#hasRead = true
     if (record?.kind !== 'once' || !record.result || !this.#values) return record
     return { ...record, result: await this.#values.loadResult(key, record.result, call) }
   }
@@ -145,7 +148,7 @@ class DynamoDBStore implements Store {
 
   /** What has begun does not wait for a quick answer: where all are slow, its result would never be sent. */
   #isClear({ at, hasBegun }: Call): boolean {
-    return this.#clock.isClear(at, hasBegun ? this.#settings.requestTimeoutMs : 0)
+    return (hasBegun || this.#hasRead) && this.#clock.isClear(at, hasBegun ? this.#settings.requestTimeoutMs : 0)
   }
 
   async #readFirst(key: RecordKey, call: Call): Promise<Seen> {
@@ -154,6 +157,7 @@ class DynamoDBStore implements Store {
     const ignored = (): void => undefined
     this.#firstRead = { since, over: read.then(ignored, ignored) }
     const record = await read
+    this.#hasRead = true
     // Where all answers are slow, the write still needs its time: given up, it would claim its key for nobody.
     call.extend(Math.min(call.at.monotonic - since.monotonic, this.#settings.requestTimeoutMs))
     return { record }

@@ -167,6 +167,22 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       },
     }) as never
 
+  test('a role without UpdateItem runs its function, and can’t store the result, as the guide says', async () => {
+    const handle = async ({ headers: { 'x-amz-target': target = '' } }: { headers: Record<string, string> }) => {
+      const isDenied = target.endsWith('UpdateItem')
+      const body = Buffer.from(JSON.stringify(isDenied ? coral('AccessDeniedException', 'not authorized') : {}))
+      const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
+      return { response: { statusCode: isDenied ? 400 : 200, headers, body } }
+    }
+    const world = new World()
+    const credentials = { accessKeyId: 'key', secretAccessKey: 'secret' }
+    const client = new DynamoDBClient({ region: 'local', credentials, requestHandler: { handle } as never })
+    const store = dynamodbStore({ tableName: 'alonce', client, runtime: world.client() })
+    const onEvent = vi.fn()
+    expect(await world.run(withIdempotency({ store, operation: 'pay', key: 1, onEvent }, () => 'charged'))).toBe('charged')
+    expect(onEvent).toHaveBeenCalledWith(expect.objectContaining({ event: 'completion-failed', code: 'STORE_DENIED' }))
+  })
+
   test.for([
     ['have expired', 'ExpiredTokenException'],
     ['were revoked', 'UnrecognizedClientException'],
@@ -616,18 +632,28 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     await expect(world.run(store.execute(acquire))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key })
   })
 
-  test('a table with other keys', async () => {
+  async function tableWithKey(AttributeName: string): Promise<Store> {
     const { client } = await testTable()
     const TableName = `alonce-${randomUUID()}`
     await client.send(
       new CreateTableCommand({
         TableName,
         BillingMode: 'PAY_PER_REQUEST',
-        AttributeDefinitions: [{ AttributeName: 'id', AttributeType: 'S' }],
-        KeySchema: [{ AttributeName: 'id', KeyType: 'HASH' }],
+        AttributeDefinitions: [{ AttributeName, AttributeType: 'S' }],
+        KeySchema: [{ AttributeName, KeyType: 'HASH' }],
       }),
     )
-    const store = dynamodbStore({ tableName: TableName, clientConfig: localConfig() })
+    return dynamodbStore({ tableName: TableName, clientConfig: localConfig() })
+  }
+
+  test('I33 nothing runs on a table without the sort key, which would take a begin, but no result', async () => {
+    const options = { store: await tableWithKey('pk'), operation: 'pay', key: 1, onEvent: () => undefined }
+    const pay = () => withIdempotency(options, () => 'charged').catch(({ code }) => code)
+    expect([await pay(), await pay()]).toEqual(['STORE_SCHEMA', 'STORE_SCHEMA'])
+  })
+
+  test('a table with other keys', async () => {
+    const store = await tableWithKey('id')
     await expect(store.execute(acquire)).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
     await expect(store.read(key)).rejects.toThrow(/partition key "pk" and the sort key "sk"/)
   })
