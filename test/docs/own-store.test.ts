@@ -1,7 +1,9 @@
 import { execFile } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { connect } from 'node:net'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
 import { inspect, promisify } from 'node:util'
 import { createPool, type Pool } from 'mysql2/promise'
 import { afterAll, describe, expect, it, onTestFinished, test } from 'vitest'
@@ -64,6 +66,22 @@ else {
     await own.end()
     expect(await new MysqlRows(pool).load('committed')).toMatchObject({ row: { version: 1 } })
   })
+  test('the store for MySQL acknowledges no write in an open transaction, as after a reset of its connection', async () => {
+    const single = createPool({ uri: server.url, connectionLimit: 1 })
+    onTestFinished(() => single.end())
+    await single.query('SET autocommit = 0')
+    const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
+    await expect(new MysqlRows(single).swap('open', undefined, row)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+  test('I11 the store for MySQL gives up connecting in time for a result on Lambda, which has 10 seconds', async () => {
+    const mute = createServer().listen(0, '127.0.0.1')
+    await once(mute, 'listening')
+    const own = storePool(`mysql://root@127.0.0.1:${(mute.address() as AddressInfo).port}/app`)
+    onTestFinished(() => void mute.close())
+    // The driver's own limit would end later than this timer.
+    const load = new MysqlRows(own).load('k').catch(({ code }) => code)
+    expect(await Promise.race([load, setTimeout(5000, 'still connecting', { ref: false })])).toBe('STORE_UNAVAILABLE')
+  })
   test.each([
     ['table', { pathname: '/sys' }, 'STORE_NOT_FOUND'],
     ['database', { pathname: '/missing' }, 'STORE_NOT_FOUND'],
@@ -75,6 +93,15 @@ else {
     const own = storePool(Object.assign(new URL(server.url), wrong).href)
     onTestFinished(() => own.end())
     await expect(new MysqlRows(own).load('k')).rejects.toMatchObject({ code })
+  })
+  test('I33 the store for MySQL does not take a user whom wrong passwords have blocked for an outage', async () => {
+    await pool.query("CREATE USER blocked@localhost IDENTIFIED BY 'new', blocked@`127.0.0.1` IDENTIFIED BY 'new'")
+    await pool.query('SET GLOBAL max_password_errors = 1')
+    const own = storePool(Object.assign(new URL(server.url), { username: 'blocked', password: 'old' }).href)
+    onTestFinished(() => own.end())
+    const load = () => new MysqlRows(own).load('k').catch((error) => error)
+    await load()
+    expect(await load()).toMatchObject({ code: 'STORE_DENIED', cause: { message: expect.stringMatching(/is blocked/) } })
   })
   test('I33 the store for MySQL does not take a host that is not allowed for an outage', async () => {
     const stream = () => connect({ host: '127.0.0.1', port: Number(new URL(server.url).port), localAddress: '127.0.0.9' })
