@@ -167,20 +167,22 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       },
     }) as never
 
-  test('a role without UpdateItem runs its function, and can’t store the result, as the guide says', async () => {
-    const handle = async ({ headers: { 'x-amz-target': target = '' } }: { headers: Record<string, string> }) => {
-      const isDenied = target.endsWith('UpdateItem')
-      const body = Buffer.from(JSON.stringify(isDenied ? coral('AccessDeniedException', 'not authorized') : {}))
-      const headers = { 'x-amzn-requestid': 'id', date: new Date().toUTCString() }
-      return { response: { statusCode: isDenied ? 400 : 200, headers, body } }
-    }
-    const world = new World()
-    const credentials = { accessKeyId: 'key', secretAccessKey: 'secret' }
-    const client = new DynamoDBClient({ region: 'local', credentials, requestHandler: { handle } as never })
-    const store = dynamodbStore({ tableName: 'alonce', client, runtime: world.client() })
-    const onEvent = vi.fn()
-    expect(await world.run(withIdempotency({ store, operation: 'pay', key: 1, onEvent }, () => 'charged'))).toBe('charged')
-    expect(onEvent).toHaveBeenCalledWith(expect.objectContaining({ event: 'completion-failed', code: 'STORE_DENIED' }))
+  test('a role without UpdateItem can begin an operation, so it stores its steps and its result too', async () => {
+    const { world, server, store } = await stage()
+    const denial = { status: 400, body: coral('AccessDeniedException', 'not authorized') }
+    server.answer = (target) => (target.endsWith('UpdateItem') ? denial : undefined)
+    const charge = vi.fn(() => 'charged')
+    const ship = vi.fn(() => 'shipped').mockRejectedValueOnce(new Error('no van'))
+    const deliver = () =>
+      world.run(
+        withIdempotency({ store, operation: 'order', key: 1 }, async (order) => [
+          await order.checkpoint('charge', charge),
+          await ship(),
+        ]),
+      )
+    await expect(deliver()).rejects.toThrow('no van')
+    for (const _ of ['retry', 'duplicate']) expect(await deliver()).toEqual(['charged', 'shipped'])
+    expect([charge.mock.calls.length, ship.mock.calls.length]).toEqual([1, 2])
   })
 
   test.for([
