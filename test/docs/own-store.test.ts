@@ -71,7 +71,19 @@ else {
     onTestFinished(() => single.end())
     await single.query('SET autocommit = 0')
     const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
-    await expect(new MysqlRows(single).swap('open', undefined, row)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    await expect(new MysqlRows(single).swap('open', undefined, row)).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
+  })
+  test('I33 the store for MySQL does not take a dialect in which its statements are wrong for an outage', async () => {
+    const single = createPool({ uri: server.url, connectionLimit: 1 })
+    onTestFinished(() => single.end())
+    await single.query('SET sql_mode = ORACLE')
+    await expect(new MysqlRows(single).load('k')).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
+  })
+  test('the store for MySQL keeps names and results apart, whatever character set its URL names', async () => {
+    const own = storePool(`${server.url}?charset=latin1`)
+    onTestFinished(() => own.end())
+    await new MysqlRows(own).swap('口座', undefined, { version: 1, body: '"5 €"', purgeAtMs: undefined, untilMs: EVER })
+    expect(await new MysqlRows(pool).load('口座')).toMatchObject({ row: { body: '"5 €"' } })
   })
   test('I11 the store for MySQL gives up connecting in time for a result on Lambda, which has 10 seconds', async () => {
     const mute = createServer().listen(0, '127.0.0.1')
