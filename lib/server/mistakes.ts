@@ -105,7 +105,7 @@ export const superseded = (address: string): string =>
   `${address} runs a cluster that was restored from this one. Both would grant the same locks. To join it, start this member with an empty "data" and with --members, or --join ${address}. If it was restored by mistake, stop it, and start this member again.`
 
 export const otherMembers = (given: string, recorded: string): string =>
-  `This member was started with ${given}, and its cluster has ${recorded}. The cluster's list counts; alonce members changes it.`
+  `This member was started with ${given}, and its cluster has ${recorded}. Correct its --members: on an empty folder it could found a second cluster with them. To change the cluster's list, use alonce members.`
 
 /** A member, as another sees it. */
 export interface MemberStatus {

@@ -38,3 +38,11 @@ test('and if only the leader reaches a member: without it, nobody would be elect
   const failed = { status: 1, out: expect.stringContaining('c does not reach b') }
   for (const command of ['status', 'doctor']) await expect.poll(() => run(command, a.address, c.address)).toMatchObject(failed)
 })
+
+test('and if the URL names servers of two clusters', async () => {
+  const [a, stranger] = [await embedded({ name: 'a' }), await embedded({ name: 'stranger' })]
+  await embedded({ name: 'b', join: [a.address] })
+  await expect.poll(() => run('status', a.address)).toMatchObject({ status: 0, out: expect.stringMatching(/^b /m) })
+  const failed = { status: 1, out: expect.stringContaining(`${stranger.address} belongs to another cluster`) }
+  for (const command of ['status', 'doctor']) expect(await run(command, a.address, stranger.address)).toMatchObject(failed)
+})

@@ -72,7 +72,7 @@ export async function bestOf(endpoints: readonly Endpoint[]): Promise<Found> {
   throw errors.find(({ cause }) => !cause) ?? errors[0]
 }
 
-/** What `found` can't see: a member that clients can't use, and that serves nobody when it leads; or a cut between two others. */
+/** What `found` can't see: a member that clients can't use, and that serves nobody when it leads; a stranger; or a cut between two others. */
 export async function refusalAmong(endpoints: readonly Endpoint[], found: Found): Promise<string | undefined> {
   const heard = found.status.members.filter(({ silence }) => silence === undefined)
   const leaders = heard
@@ -81,8 +81,10 @@ export async function refusalAmong(endpoints: readonly Endpoint[], found: Found)
   const refusalAt = (endpoint: Endpoint): Promise<string | undefined> =>
     statusAt(endpoint, AbortSignal.timeout(REFUSAL_MS)).then(
       ({ status: { name, members, clusterId } }) => {
+        if (clusterId !== found.status.clusterId)
+          return `${endpoint.name} belongs to another cluster, and two clusters would grant the same locks. Take it out of the URL, or let it join with an empty "data".`
         const cut = members.find(({ id, silence }) => silence !== undefined && heard.some((member) => member.id === id))
-        if (!cut || clusterId !== found.status.clusterId) return undefined
+        if (!cut) return undefined
         return `${name} does not reach ${cut.name} at ${cut.address}, so the next election may fail. If that lasts, check the firewall between them.`
       },
       (error) => {
