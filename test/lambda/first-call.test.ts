@@ -108,14 +108,14 @@ describe.skipIf(dynamodbMissing)('a function with 128 MB', () => {
   test('O6 the first call of an environment writes once each', async () => {
     const calls = [await firstCall(true), await firstCall(true), await firstCall(true)]
     // What time it is, asked while the environment starts; the begin; the completion.
-    expect(calls.map(({ sent }) => sent)).toContainEqual(['GetItem', 'PutItem', 'UpdateItem'])
-    for (const { sent } of calls) expect(writesOf(sent)).toEqual(['PutItem', 'UpdateItem'])
+    expect(calls.map(({ sent }) => sent)).toContainEqual(['GetItem', 'UpdateItem', 'UpdateItem'])
+    for (const { sent } of calls) expect(writesOf(sent)).toEqual(['UpdateItem', 'UpdateItem'])
   })
 
   test('O6 without the warm-up the SDK starts within the first request, which may take too long: only a read is sent again', async () => {
     const { sent } = await firstCall(false)
     expect(sent[0]).toBe('GetItem')
-    expect(writesOf(sent)).toEqual(['PutItem', 'UpdateItem'])
+    expect(writesOf(sent)).toEqual(['UpdateItem', 'UpdateItem'])
   })
 })
 

@@ -6,7 +6,7 @@ import type { Call } from '../call.ts'
 import type { ConditionalWrite } from './expression.ts'
 import type { Rules } from './item.ts'
 import { isConflict } from './resend.ts'
-import type { HeadItem, Written } from './table.ts'
+import type { HeadItem } from './table.ts'
 import { Outdated } from './transport.ts'
 
 interface Task {
@@ -61,23 +61,10 @@ export class CommandRun {
     if (seen) return this.#applyByVersion(seen.record)
     if (command.type === 'once.begin') return this.#applyByVersion(undefined)
     const write = rules.firstWrite(command, moment)
-    const written = write && (await this.#update(write))
-    if (!written) return this.#applyByVersion(await this.#head.read())
+    if (!write) return this.#applyByVersion(await this.#head.read())
+    const written = await this.#head.update(write)
     if (!written.applied) return this.#applyByVersion(written.record)
     return write.reply ?? this.#replyAfter(written.before)
-  }
-
-  /**
-   * `undefined`: the role lacks `UpdateItem`. It could begin the operation, which takes a `PutItem`, and must end it that way, or each
-   * retry would run it again.
-   */
-  async #update(write: ConditionalWrite): Promise<Written | undefined> {
-    try {
-      return await this.#head.update(write)
-    } catch (error) {
-      if (this.#task.command.key.startsWith('once/') && isForbidden(error)) return undefined
-      throw error
-    }
   }
 
   /** After a write whose condition held: what the transition says of the record that was there before. */
@@ -109,9 +96,6 @@ export class CommandRun {
     throw contended(command.key, call)
   }
 }
-
-const isForbidden = (error: unknown): boolean =>
-  isAlonceError(error, 'STORE_DENIED') && Object(error.cause).name === 'AccessDeniedException'
 
 const stoodStill = (key: RecordKey, call: Call): AlonceError =>
   new AlonceError('STORE_UNAVAILABLE', 'This process has stood still for too long. Try again.', {

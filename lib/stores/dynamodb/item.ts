@@ -26,6 +26,8 @@ export interface Rules<R extends AlonceRecord = AlonceRecord, C extends Command 
     command: C,
     after: { readonly outcome: Reply['outcome']; readonly moment: Moment },
   ): ConditionalWrite | undefined
+  /** Writes a new item with these attributes, where that is not to be a `PutItem`. */
+  creation?(head: Item): ConditionalWrite
   /** The attributes that only this kind has. */
   encode(record: R): Optional
   decode(fields: Fields, common: CommonFields): R

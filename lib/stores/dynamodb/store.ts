@@ -75,7 +75,7 @@ class DynamoDBStore implements Store {
   readonly #values: LargeValues | undefined
   /** The last read that was sent to learn the time. */
   #firstRead: { readonly since: ClockReading; readonly over: Promise<void> } | undefined
-  /** Nothing begins until a read has succeeded: a table without the sort key would take a begin, but no result. */
+  /** Nothing begins until a read has succeeded: a result may need one, and a role without `GetItem` could not store it. */
   #hasRead = false
 
   constructor(settings: Settings, kinds: Kinds) {

@@ -60,6 +60,8 @@ export class HeadItem {
 
   /** Replaces the item if it is still the one that `before` was read from: same fence, same version. */
   replace(record: AlonceRecord, before: AlonceRecord | undefined): Promise<Written> {
+    const { rules } = this.#target
+    if (!before && rules.creation) return this.update(rules.creation(encodeHead(record, rules)))
     const input = this.replacementOf(record, before)
     return this.#write(() => new PutItemCommand(input))
   }

@@ -1,4 +1,4 @@
-import { randomUUID } from 'node:crypto'
+import { randomBytes, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -167,22 +167,22 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       },
     }) as never
 
-  test('a role without UpdateItem can begin an operation, so it stores its steps and its result too', async () => {
-    const { world, server, store } = await stage()
+  test.each([
+    ['GetItem', 0, 'STORE_DENIED'],
+    ['UpdateItem', 0, 'STORE_DENIED'],
+    ['PutItem', 1, 'RESULT_TOO_LARGE'],
+  ])('I33 a role without %s runs its function %i times, however often it is delivered', async (action, runs, code) => {
+    const world = new World()
+    const { server, store } = (await openDynamoDB(world)).connect(world.client())
     const denial = { status: 400, body: coral('AccessDeniedException', 'not authorized') }
-    server.answer = (target) => (target.endsWith('UpdateItem') ? denial : undefined)
-    const charge = vi.fn(() => 'charged')
-    const ship = vi.fn(() => 'shipped').mockRejectedValueOnce(new Error('no van'))
-    const deliver = () =>
-      world.run(
-        withIdempotency({ store, operation: 'order', key: 1 }, async (order) => [
-          await order.checkpoint('charge', charge),
-          await ship(),
-        ]),
-      )
-    await expect(deliver()).rejects.toThrow('no van')
-    for (const _ of ['retry', 'duplicate']) expect(await deliver()).toEqual(['charged', 'shipped'])
-    expect([charge.mock.calls.length, ship.mock.calls.length]).toEqual([1, 2])
+    server.answer = (target) => (target.endsWith(action) ? denial : undefined)
+    // Too large for the head item.
+    const charge = vi.fn(() => randomBytes(5000).toString('hex'))
+    const deliver = () => world.run(withIdempotency({ store, operation: 'pay', key: 1, onEvent: () => undefined }, charge))
+    for (const _ of ['first', 'at once']) await deliver().catch(() => undefined)
+    await world.advance(3_600_000)
+    await expect(deliver()).rejects.toMatchObject({ code })
+    expect(charge).toHaveBeenCalledTimes(runs)
   })
 
   test.for([
@@ -648,7 +648,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     return dynamodbStore({ tableName: TableName, clientConfig: localConfig() })
   }
 
-  test('I33 nothing runs on a table without the sort key, which would take a begin, but no result', async () => {
+  test('I33 nothing runs on a table without the sort key', async () => {
     const options = { store: await tableWithKey('pk'), operation: 'pay', key: 1, onEvent: () => undefined }
     const pay = () => withIdempotency(options, () => 'charged').catch(({ code }) => code)
     expect([await pay(), await pay()]).toEqual(['STORE_SCHEMA', 'STORE_SCHEMA'])
