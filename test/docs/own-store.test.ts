@@ -79,8 +79,12 @@ else {
     await single.query('SET sql_mode = ORACLE')
     await expect(new MysqlRows(single).load('k')).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
   })
-  test('the store for MySQL keeps names and results apart, whatever character set its URL names', async () => {
-    const own = storePool(`${server.url}?charset=latin1`)
+  test('the store for MySQL keeps names and results apart, whatever character set its URL or its server names', async () => {
+    // `init_connect` spares root.
+    await pool.query('GRANT SELECT, INSERT ON alonce TO plain@localhost IDENTIFIED BY "p", plain@`127.0.0.1` IDENTIFIED BY "p"')
+    await pool.query("SET GLOBAL init_connect = 'SET NAMES latin1'")
+    onTestFinished(async () => void (await pool.query("SET GLOBAL init_connect = ''")))
+    const own = storePool(Object.assign(new URL(server.url), { username: 'plain', password: 'p', search: 'charset=latin1' }).href)
     onTestFinished(() => own.end())
     await new MysqlRows(own).swap('口座', undefined, { version: 1, body: '"5 €"', purgeAtMs: undefined, untilMs: EVER })
     expect(await new MysqlRows(pool).load('口座')).toMatchObject({ row: { body: '"5 €"' } })
