@@ -43,6 +43,6 @@ test('and if the URL names servers of two clusters', async () => {
   const [a, stranger] = [await embedded({ name: 'a' }), await embedded({ name: 'stranger' })]
   await embedded({ name: 'b', join: [a.address] })
   await expect.poll(() => run('status', a.address)).toMatchObject({ status: 0, out: expect.stringMatching(/^b /m) })
-  const failed = { status: 1, out: expect.stringContaining(`${stranger.address} belongs to another cluster`) }
+  const failed = { status: 1, out: expect.stringContaining(`${stranger.address} and raft://${a.address} are of two clusters`) }
   for (const command of ['status', 'doctor']) expect(await run(command, a.address, stranger.address)).toMatchObject(failed)
 })

@@ -82,7 +82,7 @@ export async function refusalAmong(endpoints: readonly Endpoint[], found: Found)
     statusAt(endpoint, AbortSignal.timeout(REFUSAL_MS)).then(
       ({ status: { name, members, clusterId } }) => {
         if (clusterId !== found.status.clusterId)
-          return `${endpoint.name} belongs to another cluster, and two clusters would grant the same locks. Take it out of the URL, or let it join with an empty "data".`
+          return `${endpoint.name} and ${found.endpoint.name} are of two clusters, which would grant the same locks. Empty no folder before you know which has your records: ask alonce status of each by itself.`
         const cut = members.find(({ id, silence }) => silence !== undefined && heard.some((member) => member.id === id))
         if (!cut) return undefined
         return `${name} does not reach ${cut.name} at ${cut.address}, so the next election may fail. If that lasts, check the firewall between them.`
