@@ -641,6 +641,28 @@ describe('doctor finds what is wrong', () => {
     expect(err).toEqual(told)
   })
 
+  test.each([
+    ['after fences raise, and the payment is remembered', true, 'first'],
+    ['without it, and the payment runs again', false, 'second'],
+  ])('O14 a member of a quorum without keepMs comes back empty %s', async (_, raises, expected) => {
+    const [lost, behind, whole] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
+    const url = `quorum: sqlite:${lost} sqlite:${behind} sqlite:${whole}`
+    /** Text in the place of its file keeps a member stopped. */
+    async function without<R>(file: string, use: () => Promise<R>): Promise<R> {
+      const kept = existsSync(file) ? readFileSync(file) : ''
+      writeFileSync(file, 'stopped\n')
+      return use().finally(() => writeFileSync(file, kept))
+    }
+    async function pay(result: string): Promise<string> {
+      const store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
+      return withIdempotency({ store, operation: 'pay', key: 1 }, () => result).finally(() => store.close())
+    }
+    await without(behind, () => pay('first'))
+    rmSync(lost)
+    if (raises) expect((await without(lost, () => type({}, 'fences', 'raise', '--yes', '--store', url))).status).toBe(0)
+    expect(await without(whole, () => pay('second'))).toBe(expected)
+  })
+
   test('O14 a member of SQLite that has lost its folder is told of, and a file of text in its place keeps it stopped', async () => {
     const lost = join(folder, name(), 'q.db')
     const url = `quorum: ${STORES.sqlite.url()} ${STORES.sqlite.url()} sqlite:${lost}`
