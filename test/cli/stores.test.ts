@@ -641,18 +641,19 @@ describe('doctor finds what is wrong', () => {
     expect(err).toEqual(told)
   })
 
+  /** Text in the place of its file keeps a member stopped. */
+  async function without<R>(file: string, use: () => Promise<R>): Promise<R> {
+    const kept = existsSync(file) ? readFileSync(file) : ''
+    writeFileSync(file, 'stopped\n')
+    return use().finally(() => writeFileSync(file, kept))
+  }
+
   test.each([
     ['after fences raise, and the payment is remembered', true, 'first'],
     ['without it, and the payment runs again', false, 'second'],
   ])('O14 a member of a quorum without keepMs comes back empty %s', async (_, raises, expected) => {
     const [lost, behind, whole] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
     const url = `quorum: sqlite:${lost} sqlite:${behind} sqlite:${whole}`
-    /** Text in the place of its file keeps a member stopped. */
-    async function without<R>(file: string, use: () => Promise<R>): Promise<R> {
-      const kept = existsSync(file) ? readFileSync(file) : ''
-      writeFileSync(file, 'stopped\n')
-      return use().finally(() => writeFileSync(file, kept))
-    }
     async function pay(result: string): Promise<string> {
       const store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
       return withIdempotency({ store, operation: 'pay', key: 1 }, () => result).finally(() => store.close())
@@ -661,6 +662,16 @@ describe('doctor finds what is wrong', () => {
     rmSync(lost)
     if (raises) expect((await without(lost, () => type({}, 'fences', 'raise', '--yes', '--store', url))).status).toBe(0)
     expect(await without(whole, () => pay('second'))).toBe(expected)
+  })
+
+  test('O14 fences raise finds a lock that only one restored member has, when that member is needed for the majority', async () => {
+    const [early, also, late] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
+    const url = `quorum: sqlite:${early} sqlite:${also} sqlite:${late}`
+    const raise = async () => JSON.parse((await type({}, 'fences', 'raise', '--yes', '--json', '--store', url)).out).records
+    expect((await without(early, () => type({}, 'run', 'job', '--store', url, '--', 'true'))).status).toBe(0)
+    // Its backup is from before the lock.
+    rmSync(also)
+    expect([await without(late, raise), await without(early, raise)]).toEqual([0, 1])
   })
 
   test('O14 a member of SQLite that has lost its folder is told of, and a file of text in its place keeps it stopped', async () => {
