@@ -114,13 +114,7 @@ export abstract class AlonceTableAccess extends Construct {
 }
 
 /** The library's requests. DynamoDB's metrics have these names in the dimension `Operation`. */
-const OPERATIONS = [
-  Operation.GET_ITEM,
-  Operation.PUT_ITEM,
-  Operation.QUERY,
-  Operation.UPDATE_ITEM,
-  Operation.TRANSACT_WRITE_ITEMS,
-]
+const OPERATIONS = [Operation.GET_ITEM, Operation.QUERY, Operation.UPDATE_ITEM, Operation.TRANSACT_WRITE_ITEMS]
 
 /**
  * The sum over the library's requests. CDK's own metric adds them with `+`, which has no result if one of them has no data, and

@@ -6,7 +6,7 @@ import { refuseUnknown } from '../../lib/check.ts'
 import { configInvalid } from '../../lib/errors.ts'
 
 /** The requests of locks. IAM allows a transaction by its items' actions. */
-const LOCKS = ['dynamodb:GetItem', 'dynamodb:PutItem', 'dynamodb:UpdateItem'] as const
+const LOCKS = ['dynamodb:GetItem', 'dynamodb:UpdateItem'] as const
 /** Reads the parts of large results and checkpoints. */
 const PARTS = 'dynamodb:Query'
 /** The request of `lock.guard()`. */

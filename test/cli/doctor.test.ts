@@ -43,10 +43,7 @@ describe.skipIf(dynamodbMissing)('alonce doctor', () => {
       'table.protection': 'warning',
       'table.replicas': 'ok',
       ...Object.fromEntries(
-        ['GetItem', 'PutItem', 'UpdateItem', 'Query', 'ConditionCheckItem', 'Scan'].map((action) => [
-          `permission.${action}`,
-          'ok',
-        ]),
+        ['GetItem', 'UpdateItem', 'Query', 'ConditionCheckItem', 'Scan'].map((action) => [`permission.${action}`, 'ok']),
       ),
       clock: 'ok',
       'sdk.retries': 'ok',
@@ -112,11 +109,11 @@ describe.skipIf(dynamodbMissing)('alonce doctor', () => {
     [['get', 'lock/job'], ['GetItem']],
     [
       ['break', 'job', '--reason', 'x', '--yes'],
-      ['GetItem', 'PutItem'],
+      ['GetItem', 'UpdateItem'],
     ],
     [
       ['run', 'job', '--', 'true'],
-      ['GetItem', 'PutItem', 'UpdateItem'],
+      ['GetItem', 'UpdateItem'],
     ],
   ])('%j needs only the permissions that the documentation lists', async (args, expected) => {
     const cli = await newCli()

@@ -332,7 +332,7 @@ describe.skipIf(dynamodbMissing).concurrent('alonce forget', () => {
     const cli = await newCli()
     const key = onceKey('charge', { key: 7 })
     await cli.write(key, completedFor(HOUR))
-    const line = await gateway({ denied: ['PutItem', 'UpdateItem'], deniedAs: 'BadGateway' })
+    const line = await gateway({ denied: ['UpdateItem'], deniedAs: 'BadGateway' })
     cli.env['AWS_ENDPOINT_URL_DYNAMODB'] = line.endpoint
     const { err } = await cli.run('forget', key, '--completed', '--reason', 'x', '--yes').finally(line.close)
     expect(err).toContain(`--fence ${FENCE}`)

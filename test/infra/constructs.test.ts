@@ -156,7 +156,7 @@ describe('AlonceTable', () => {
     const far = AlonceTable.fromTableAttributes(stack, 'ByArn', { tableArn, encryptionKey })
     far.grantUse(role)
     expect(far.tableName).toBe('far')
-    const use = ['GetItem', 'PutItem', 'Query', 'UpdateItem'].map((action) => `dynamodb:${action}`)
+    const use = ['GetItem', 'Query', 'UpdateItem'].map((action) => `dynamodb:${action}`)
     const named = `arn:aws:dynamodb:${REGION}:111122223333:table/alonce`
     expect(grantedTo(template()).map((statement) => [statement.Resource, [...actionsOf(statement)].sort()])).toEqual([
       [[tableArn, named], use],
@@ -234,7 +234,7 @@ describe('metrics', () => {
       [table.metricSystemErrors(), 'SystemErrors'],
     ] as const) {
       const parts = Object.values(config(metric).mathExpression?.usingMetrics ?? {})
-      expect(parts).toHaveLength(5)
+      expect(parts).toHaveLength(4)
       for (const part of parts) expect(stats(part)).toEqual(['AWS/DynamoDB', name, ['Operation', 'TableName'], 'Sum'])
     }
   })

@@ -26,11 +26,10 @@ describe.skipIf(dynamodbMissing)(`permissions are enough and not more (${dynamod
     library = await conformanceRun(recording)
   })
 
-  test('the conformance run uses five actions, only on items of its namespace', () => {
+  test('the conformance run uses four actions, only on items of its namespace', () => {
     expect([...new Set(library.map(({ action }) => action))].sort()).toEqual([
       'dynamodb:ConditionCheckItem',
       'dynamodb:GetItem',
-      'dynamodb:PutItem',
       'dynamodb:Query',
       'dynamodb:UpdateItem',
     ])
@@ -165,10 +164,10 @@ describe.skipIf(dynamodbMissing)(`permissions are enough and not more (${dynamod
     })
 
     test.each([
-      ['payments', ['GetItem', 'PutItem', 'Query', 'UpdateItem']],
-      ['orders', ['GetItem', 'PutItem', 'Query', 'UpdateItem']],
+      ['payments', ['GetItem', 'Query', 'UpdateItem']],
+      ['orders', ['GetItem', 'Query', 'UpdateItem']],
       // It has locks only, so it reads no large results.
-      ['settlement', ['GetItem', 'PutItem', 'UpdateItem']],
+      ['settlement', ['GetItem', 'UpdateItem']],
     ])('O3 %s may do on Alonce’s table what it sends, and has no permission for guard()', (name, expected) => {
       const { policies, arnByVariable } = deployed(template, name)
       const granted = policies

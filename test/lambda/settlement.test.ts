@@ -32,7 +32,7 @@ describe.skipIf(dynamodbMissing).concurrent('functions/settlement on Lambda', ()
   })
 
   async function open(injectFault: InjectFault, leaseMs: number = LEASE_MS): Promise<LambdaFunction> {
-    // Only what follows the query for the orders: after a time-out the store sends a `PutItem` of its own.
+    // Only what follows the query for the orders.
     const haveQueried = new Set<unknown>()
     const network = new EnvironmentNetwork({ [DYNAMODB]: String(localConfig().endpoint) }, (request) => {
       if (request.operation === 'Query') haveQueried.add(request.invocation)

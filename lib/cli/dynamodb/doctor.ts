@@ -6,7 +6,6 @@ import {
   DescribeTimeToLiveCommand,
   type DynamoDBClient,
   GetItemCommand,
-  PutItemCommand,
   QueryCommand,
   ScanCommand,
   type TableDescription,
@@ -305,7 +304,6 @@ function probesOf(TableName: string, Key: { pk: { S: string }; sk: { S: string }
   const all = { neededFor: 'Every lock and operation', ifDenied: 'error' } as const
   return [
     { ...all, action: 'GetItem', send: (client) => client.send(new GetItemCommand({ TableName, Key, ConsistentRead: true })) },
-    { ...all, action: 'PutItem', send: (client) => client.send(new PutItemCommand({ ...never, Item: Key })) },
     {
       ...all,
       action: 'UpdateItem',

@@ -121,7 +121,7 @@ function explain(thrown: Thrown, tableName: string, cause: unknown): AlonceError
 const denied = (thrown: Thrown, tableName: string, cause: unknown): AlonceError =>
   new AlonceError(
     'STORE_DENIED',
-    `DynamoDB refused our credentials or permissions for the table "${tableName}" (${thrown.name}). Grant GetItem, PutItem, UpdateItem and Query on it, or renew the credentials.`,
+    `DynamoDB refused our credentials or permissions for the table "${tableName}" (${thrown.name}). Grant GetItem, UpdateItem and Query on it, or renew the credentials.`,
     { cause },
   )
 

@@ -34,14 +34,17 @@ export const ZERO = { N: '0' } as const
 /** The name `ttl` is DynamoDB's own. */
 export const TTL = { '#t': 'ttl' } as const
 
+export function expressionOf(set: Draft['set'], remove: Draft['set']): string {
+  const removed = remove.filter(Boolean).join(', ')
+  return `SET ${set.filter(Boolean).join(', ')}${removed && ` REMOVE ${removed}`}`
+}
+
 /** DynamoDB refuses values and names that the expression does not use. `:sv` and `:one` are in every one of ours. */
 export function conditionalWrite({ set, remove = [], when, values, names, reply }: Draft): ConditionalWrite {
-  const removed = remove.filter(Boolean).join(', ')
-  const update = `SET ${set.filter(Boolean).join(', ')}${removed && ` REMOVE ${removed}`}`
   const used = withoutUndefined(values)
   used[':sv'] = SCHEMA_VERSION
   used[':one'] = ONE
-  return { update, condition: when.join(' AND '), values: used, names, reply }
+  return { update: expressionOf(set, remove), condition: when.join(' AND '), values: used, names, reply }
 }
 
 /**

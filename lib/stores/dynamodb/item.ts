@@ -26,9 +26,7 @@ export interface Rules<R extends AlonceRecord = AlonceRecord, C extends Command 
     command: C,
     after: { readonly outcome: Reply['outcome']; readonly moment: Moment },
   ): ConditionalWrite | undefined
-  /** Writes a new item with these attributes, where that is not to be a `PutItem`. */
-  creation?(head: Item): ConditionalWrite
-  /** The attributes that only this kind has. */
+  /** The attributes that only this kind has: all of them, since a replacement removes those that are `undefined`. */
   encode(record: R): Optional
   decode(fields: Fields, common: CommonFields): R
 }
@@ -68,8 +66,9 @@ export const address = (namespace: string, key: RecordKey, sk = 'head'): Item =>
  * | `h` `hf` `w` `pl` | lock | the pool: members by owner (`x` `l` `w` `lb` `b`), their fences, the sum of the weights, the limit |
  * | `q` `qm` | lock | the queue: owners in order, and by owner their signs of life (`x` alive until, `l`, `lb`, `b`) |
  */
-export function encodeHead(record: AlonceRecord, rules: Rules): Item {
-  return withoutUndefined({
+/** Every attribute that a head of this kind can have; `undefined` where this one has none. */
+export function headFields(record: AlonceRecord, rules: Rules): Optional {
+  return {
     sv: number(SCHEMA),
     f: number(record.fence),
     v: number(record.version),
@@ -80,8 +79,10 @@ export function encodeHead(record: AlonceRecord, rules: Rules): Item {
     iv: record.intervention && interventionItem(record.intervention),
     ttl: number(record.purgeAtMs && ttlSeconds(record.purgeAtMs)),
     ...rules.encode(record),
-  })
+  }
 }
+
+export const encodeHead = (record: AlonceRecord, rules: Rules): Item => withoutUndefined(headFields(record, rules))
 
 /** @throws AlonceError `RECORD_UNREADABLE`, `STORE_SCHEMA`: what lies in the table is never trusted. */
 export function decodeHead(item: Item, key: RecordKey, rules: Rules): AlonceRecord {

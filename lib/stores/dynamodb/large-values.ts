@@ -1,4 +1,4 @@
-import { PutItemCommand, QueryCommand } from '@aws-sdk/client-dynamodb'
+import { QueryCommand, UpdateItemCommand } from '@aws-sdk/client-dynamodb'
 import { AlonceError } from '../../errors.ts'
 import type {
   Command,
@@ -14,6 +14,7 @@ import type { RecordKey, ResultPointer, StoredResult } from '../../records/recor
 import { DAY_MS, HELD_RETAIN_MS } from '../../records/time.ts'
 import { sha256 } from '../../runtime.ts'
 import type { Call } from '../call.ts'
+import { TTL } from './expression.ts'
 import { type Item, ttlSeconds } from './fields.ts'
 import { address, MAX_RESULT_BYTES } from './item.ts'
 import type { Table } from './table.ts'
@@ -141,17 +142,22 @@ export class LargeValues {
 
   async #write(body: Uint8Array, { key, prefix, purgeAtMs, call }: Storage): Promise<void> {
     const parts = Array.from({ length: countOf(body) }, (_, index) => ({
+      TableName: this.#table.name,
       // Four digits sort as their numbers do; six megabytes need seventeen parts.
-      ...address(this.#table.namespace, key, `${prefix}#${String(index).padStart(4, '0')}`),
-      d: { B: body.subarray(index * PART_BYTES, (index + 1) * PART_BYTES) },
-      ttl: { N: String(ttlSeconds(purgeAtMs)) },
+      Key: address(this.#table.namespace, key, `${prefix}#${String(index).padStart(4, '0')}`),
+      UpdateExpression: 'SET d = :d, #t = :t',
+      ExpressionAttributeNames: TTL,
+      ExpressionAttributeValues: {
+        ':d': { B: body.subarray(index * PART_BYTES, (index + 1) * PART_BYTES) },
+        ':t': { N: String(ttlSeconds(purgeAtMs)) },
+      },
     }))
     // Those that are sent together share the line.
     const transferMs = Math.min(body.byteLength, PARALLEL * PART_BYTES) / MIN_BYTES_PER_MS
-    const put = async (Item: Item): Promise<void> => {
-      const [written, id] = [this.#written, key + Item['sk']?.S]
+    const put = async (part: (typeof parts)[number]): Promise<void> => {
+      const [written, id] = [this.#written, key + part.Key['sk']?.S]
       if ((written.get(id) ?? 0) > purgeAtMs - SLACK_MS) return
-      const build = (): object => new PutItemCommand({ TableName: this.#table.name, Item })
+      const build = (): object => new UpdateItemCommand(part)
       // Sent twice it writes the same bytes, and changes nothing of the head: no write in the sense of `resent`.
       await this.#table.requests.deliver({ writes: false, build, transferMs }, call)
       if (written.set(id, purgeAtMs).size > MAX_REMEMBERED) written.delete(written.keys().next().value as string)

@@ -13,16 +13,12 @@ export const lockFields = ({ holder, pool, queue, tombstone }: LockRecord): Opti
   b: number(holder?.sinceMs),
   ll: text(tombstone?.label),
   uc: number(holder?.unclaimed && 1),
-  ...(pool && {
-    h: map(pool.members, memberItem),
-    hf: map(pool.members, ({ fence }) => number(fence)),
-    w: number(pool.weight),
-    pl: number(pool.limit),
-  }),
-  ...(queue && {
-    q: { L: queue.map(({ owner }) => ({ S: owner })) },
-    qm: map(Object.fromEntries(queue.map((waiter) => [waiter.owner, waiter])), waiterItem),
-  }),
+  h: pool && map(pool.members, memberItem),
+  hf: pool && map(pool.members, ({ fence }) => number(fence)),
+  w: number(pool?.weight),
+  pl: number(pool?.limit),
+  q: queue && { L: queue.map(({ owner }) => ({ S: owner })) },
+  qm: queue && map(Object.fromEntries(queue.map((waiter) => [waiter.owner, waiter])), waiterItem),
 })
 
 export const memberItem = ({ expiresAtMs, leaseMs, weight, label, sinceMs }: Omit<Member, 'fence'>): Item[string] => ({

@@ -21,7 +21,7 @@ export const operationFields = (record: OnceRecord): Optional => ({
   cr: record.crashed && crashedField(record.crashed),
   tk: text(record.token),
   r: number(record.retainUntilMs),
-  ...(record.result && resultFields(record.result)),
+  ...(record.result ? resultFields(record.result) : NO_RESULT),
 })
 
 const crashedField = ({ fence, attempt, expiresAtMs }: Crashed): AttributeValue => ({
@@ -39,6 +39,8 @@ export const resultFields = ({ form, codec, body, traceparent }: StoredResult): 
 })
 
 type ResultFields = { readonly [name in 'rf' | 'rc' | 'rw' | 'rb' | 'rp']: AttributeValue | undefined }
+
+const NO_RESULT: ResultFields = { rf: undefined, rc: undefined, rw: undefined, rb: undefined, rp: undefined }
 
 export function operationOf(fields: Fields, common: CommonFields): OnceRecord {
   const status = statusOf(fields)

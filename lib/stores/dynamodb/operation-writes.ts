@@ -3,7 +3,7 @@ import { attemptTransition, onceTransition } from '../../records/operation-rules
 import type { OnceRecord } from '../../records/record.ts'
 import { DAY_MS, type Moment } from '../../records/time.ts'
 import { type ConditionalWrite, conditionalWrite, TTL } from './expression.ts'
-import { type Item, memberName, number, text, ttlSeconds } from './fields.ts'
+import { memberName, number, text, ttlSeconds } from './fields.ts'
 import type { Rules } from './item.ts'
 import { operationFields, operationOf, resultFields, STATUS } from './operation-fields.ts'
 
@@ -26,18 +26,6 @@ function firstWrite(command: OnceCommand, moment: Moment): ConditionalWrite | un
     case 'once.unhold':
     case 'once.settle':
       return undefined
-  }
-}
-
-/** An operation begins with the action that stores its result, so a role that could not store the result runs nothing. */
-function creation(head: Item): ConditionalWrite {
-  const names = Object.keys(head)
-  return {
-    update: `SET ${names.map((name) => `#${name} = :${name}`).join(', ')}`,
-    condition: 'attribute_not_exists(pk)',
-    values: Object.fromEntries(Object.entries(head).map(([name, value]) => [`:${name}`, value])),
-    names: Object.fromEntries(names.map((name) => [`#${name}`, name])),
-    reply: undefined,
   }
 }
 
@@ -133,7 +121,6 @@ function abandon({ owner, retainMs = 0, error }: OnceAbandon, moment: Moment): C
 export const attemptRules: Rules<OnceRecord, AttemptCommand> = {
   transition: attemptTransition,
   firstWrite,
-  creation,
   encode: operationFields,
   decode: operationOf,
 }
@@ -141,7 +128,6 @@ export const attemptRules: Rules<OnceRecord, AttemptCommand> = {
 export const operationRules: Rules<OnceRecord, OnceCommand> = {
   transition: onceTransition,
   firstWrite,
-  creation,
   encode: operationFields,
   decode: operationOf,
 }

@@ -1,9 +1,9 @@
-import { GetItemCommand, type Put, PutItemCommand, type Update, UpdateItemCommand } from '@aws-sdk/client-dynamodb'
+import { GetItemCommand, type Update, UpdateItemCommand } from '@aws-sdk/client-dynamodb'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
 import type { Call } from '../call.ts'
-import type { ConditionalWrite } from './expression.ts'
+import { type ConditionalWrite, expressionOf } from './expression.ts'
 import { type Item, number, withoutUndefined } from './fields.ts'
-import { address, decodeHead, encodeHead, type Rules } from './item.ts'
+import { address, decodeHead, headFields, type Rules } from './item.ts'
 import type { Answer, RetryingSender } from './resend.ts'
 
 export interface Table {
@@ -60,21 +60,32 @@ export class HeadItem {
 
   /** Replaces the item if it is still the one that `before` was read from: same fence, same version. */
   replace(record: AlonceRecord, before: AlonceRecord | undefined): Promise<Written> {
-    const { rules } = this.#target
-    if (!before && rules.creation) return this.update(rules.creation(encodeHead(record, rules)))
     const input = this.replacementOf(record, before)
-    return this.#write(() => new PutItemCommand(input))
+    return this.#write(() => new UpdateItemCommand(input))
   }
 
-  /** The replacement as a part of a transaction. */
-  replacementOf(record: AlonceRecord, before: AlonceRecord | undefined): Put {
-    return {
-      TableName: this.#table.name,
-      Item: { ...this.#address(), ...encodeHead(record, this.#target.rules) },
-      ConditionExpression: before ? 'f = :f AND v = :v' : 'attribute_not_exists(pk)',
-      ExpressionAttributeValues: before && withoutUndefined({ ':f': number(before.fence), ':v': number(before.version) }),
-      ReturnValuesOnConditionCheckFailure: 'ALL_OLD',
-    }
+  /**
+   * The replacement as a part of a transaction. No `Put`: with one action for all writes, a role that can get a lease can also renew it
+   * and store its result.
+   */
+  replacementOf(record: AlonceRecord, before: AlonceRecord | undefined): Update {
+    const head = headFields(record, this.#target.rules)
+    const set = Object.keys(head).filter((name) => head[name])
+    const removed = before ? Object.keys(head).filter((name) => !head[name]) : []
+    return this.updateOf({
+      update: expressionOf(
+        set.map((name) => `#${name} = :${name}`),
+        removed.map((name) => `#${name}`),
+      ),
+      condition: before ? 'f = :fence AND v = :version' : 'attribute_not_exists(pk)',
+      values: withoutUndefined({
+        ...Object.fromEntries(set.map((name) => [`:${name}`, head[name]])),
+        ':fence': number(before?.fence),
+        ':version': number(before?.version),
+      }),
+      names: Object.fromEntries([...set, ...removed].map((name) => [`#${name}`, name])),
+      reply: undefined,
+    })
   }
 
   decode(item: Item | undefined): AlonceRecord | undefined {

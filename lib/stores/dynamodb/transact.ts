@@ -59,7 +59,7 @@ export async function transact(table: Table, task: TransactionTask): Promise<Tra
     const before = answer.item ? head.decode(answer.item) : await head.read()
     const { record, reply } = rules.transition(before, command, { ...moment, resent: call.resent })
     if (record === undefined || record === before) return verdictOf(reply)
-    answer = await send({ Put: head.replacementOf(record, before) })
+    answer = await send({ Update: head.replacementOf(record, before) })
   }
   throw contended(key, call)
 }

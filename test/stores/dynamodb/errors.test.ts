@@ -85,7 +85,7 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     server.answer = () => ({ status: 400, body: answer })
     const failed = world.run(store.execute(acquire))
     await expect(failed).rejects.toMatchObject({ code: 'STORE_DENIED', cause: { name } })
-    await expect(failed).rejects.toThrow(/Grant GetItem, PutItem, UpdateItem and Query/)
+    await expect(failed).rejects.toThrow(/Grant GetItem, UpdateItem and Query/)
     // The client may have a new key by then.
     expect(wire.sent).toHaveLength(/^(Expired|Unrecognized)/.test(name) ? 2 : 1)
   })
@@ -167,22 +167,35 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
       },
     }) as never
 
-  test.each([
-    ['GetItem', 0, 'STORE_DENIED'],
-    ['UpdateItem', 0, 'STORE_DENIED'],
-    ['PutItem', 1, 'RESULT_TOO_LARGE'],
-  ])('I33 a role without %s runs its function %i times, however often it is delivered', async (action, runs, code) => {
+  async function storeWithout(action: string) {
     const world = new World()
     const { server, store } = (await openDynamoDB(world)).connect(world.client())
     const denial = { status: 400, body: coral('AccessDeniedException', 'not authorized') }
     server.answer = (target) => (target.endsWith(action) ? denial : undefined)
-    // Too large for the head item.
-    const charge = vi.fn(() => randomBytes(5000).toString('hex'))
-    const deliver = () => world.run(withIdempotency({ store, operation: 'pay', key: 1, onEvent: () => undefined }, charge))
-    for (const _ of ['first', 'at once']) await deliver().catch(() => undefined)
-    await world.advance(3_600_000)
-    await expect(deliver()).rejects.toMatchObject({ code })
-    expect(charge).toHaveBeenCalledTimes(runs)
+    return { world, store }
+  }
+
+  test.each(['GetItem', 'UpdateItem'])('I33 a role without %s runs no operation, and gets no lock', async (action) => {
+    const { world, store } = await storeWithout(action)
+    const denied = { code: 'STORE_DENIED' }
+    for (const [, , , take] of [...TAKERS, ...TAKERS]) await expect(world.run(take(store))).rejects.toMatchObject(denied)
+  })
+
+  test('a role needs no PutItem, also for a large step, a retry and a large result', async () => {
+    const { world, store } = await storeWithout('PutItem')
+    const receipt = randomBytes(5000).toString('hex')
+    const [charge, ship] = [vi.fn(() => receipt), vi.fn().mockRejectedValueOnce(new Error('no van'))]
+    const deliver = () =>
+      world.run(
+        withIdempotency({ store, ...operation }, async (order) => {
+          const charged = await order.checkpoint('charge', charge)
+          await ship()
+          return charged
+        }),
+      )
+    await expect(deliver()).rejects.toThrow('no van')
+    for (const _ of ['retry', 'duplicate']) expect(await deliver()).toBe(receipt)
+    expect([charge.mock.calls.length, ship.mock.calls.length]).toEqual([1, 2])
   })
 
   test.for([

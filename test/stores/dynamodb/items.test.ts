@@ -4,7 +4,7 @@ import { lockKey } from '../../../lib/records/key.ts'
 import type { AlonceRecord, Fence, RecordKey, StoredResult } from '../../../lib/records/record.ts'
 import type { Moment } from '../../../lib/records/time.ts'
 import { transition } from '../../../lib/records/transition.ts'
-import { decodeHead, encodeHead } from '../../../lib/stores/dynamodb/item.ts'
+import { decodeHead, encodeHead, headFields } from '../../../lib/stores/dynamodb/item.ts'
 import { lockRules } from '../../../lib/stores/dynamodb/lock-writes.ts'
 import { operationRules } from '../../../lib/stores/dynamodb/operation-writes.ts'
 import { type DynamoDBShared, type Item, openDynamoDB } from '../../support/dynamodb-backend.ts'
@@ -220,6 +220,9 @@ describe.skipIf(dynamodbMissing)('a hot command writes just what its transition 
     // A hand-over leaves behind what its new holder has said as a waiter, and reads its label there.
     const handsOver = command.type === 'lock.release' && before?.kind === 'lock' && before.holder?.owner === command.owner
     expect(handsOver ? encodeHead(decodeHead(stored, command.key, rules), rules) : stored).toEqual(meant)
+    // A replacement by a record that has nothing must know each attribute, to remove it.
+    const bare = { kind: expected.record?.kind, fence: 1, version: 1, checkpoints: {} } as AlonceRecord
+    expect(Object.keys(stored).filter((name) => !(name in headFields(bare, rules)))).toEqual([])
   })
 
   test('renew', async () => {
