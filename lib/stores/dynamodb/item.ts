@@ -65,8 +65,9 @@ export const address = (namespace: string, key: RecordKey, sk = 'head'): Item =>
  * | `r` `rf` `rc` `rb` `rp` `rw` | once | retained until (epoch ms); the result's form, codec, body or pointer, trace |
  * | `h` `hf` `w` `pl` | lock | the pool: members by owner (`x` `l` `w` `lb` `b`), their fences, the sum of the weights, the limit |
  * | `q` `qm` | lock | the queue: owners in order, and by owner their signs of life (`x` alive until, `l`, `lb`, `b`) |
+ *
+ * @returns every attribute that a head of this kind can have; `undefined` where this one has none
  */
-/** Every attribute that a head of this kind can have; `undefined` where this one has none. */
 export function headFields(record: AlonceRecord, rules: Rules): Optional {
   return {
     sv: number(SCHEMA),
