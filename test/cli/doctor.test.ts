@@ -97,7 +97,7 @@ describe.skipIf(dynamodbMissing)('alonce doctor', () => {
       check: 'permission.UpdateItem',
       severity: 'error',
       found: 'dynamodb:UpdateItem is denied',
-      remedy: 'Grant dynamodb:UpdateItem on the table. Every lock and operation needs it.',
+      remedy: expect.stringMatching(/^Grant dynamodb:UpdateItem on the table. Every lock .* leadingKeys .* do not widen/),
     })
     expect(about('permission.GetItem')?.severity).toBe('ok')
     const notes = ['permission.Scan', 'permission.ConditionCheckItem', 'table.ttl', 'table.recovery']

@@ -658,6 +658,7 @@ describe('doctor finds what is wrong', () => {
       const store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
       return withIdempotency({ store, operation: 'pay', key: 1 }, () => result).finally(() => store.close())
     }
+    await type({}, 'run', 'earlier', '--store', url, '--', 'true')
     await without(behind, () => pay('first'))
     rmSync(lost)
     if (raises) expect((await without(lost, () => type({}, 'fences', 'raise', '--yes', '--store', url))).status).toBe(0)
@@ -667,12 +668,40 @@ describe('doctor finds what is wrong', () => {
   test('O14 fences raise finds a lock that only one restored member has, when that member is needed for the majority', async () => {
     const [early, also, late] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
     const url = `quorum: sqlite:${early} sqlite:${also} sqlite:${late}`
-    const raise = async () => JSON.parse((await type({}, 'fences', 'raise', '--yes', '--json', '--store', url)).out).records
+    const raise = () => type({}, 'fences', 'raise', '--yes', '--store', url)
+    const fence = async () => JSON.parse((await type({}, 'get', 'job', '--json', '--store', url)).out).fence
+    await type({}, 'run', 'earlier', '--store', url, '--', 'true')
+    const backup = readFileSync(also)
     expect((await without(early, () => type({}, 'run', 'job', '--store', url, '--', 'true'))).status).toBe(0)
-    // Its backup is from before the lock.
-    rmSync(also)
-    expect([await without(late, raise), await without(early, raise)]).toEqual([0, 1])
+    const granted = await fence()
+    writeFileSync(also, backup)
+    await without(late, raise)
+    expect(await without(early, fence)).toBe(granted)
+    await without(early, raise)
+    expect(await without(late, fence)).toBeGreaterThan(granted)
   })
+
+  test.for(['sqlite', 'redis'] as const)(
+    'O14 fences raise refuses a quorum with an empty member of %s, as under a wrong name, and doctor tells of it',
+    async (kind, { skip }) => {
+      skip(Boolean(STORES[kind].missing), `needs ${kind}`)
+      const first = STORES.sqlite.url()
+      const others = `quorum: ${first} ${STORES.sqlite.url()}`
+      const [right, wrong] = [`${others} ${STORES[kind].url()}`, `${others} ${STORES[kind].url()}`]
+      expect(await wrongWith(right)).not.toHaveProperty(['member-3.rows'])
+      await type({}, 'run', 'job', '--store', right, '--', 'true')
+      // The command may have ended before it had reached the third.
+      await without(first.slice('sqlite:'.length), () => type({}, 'run', 'job', '--store', right, '--', 'true'))
+      expect(await type({}, 'fences', 'raise', '--yes', '--store', wrong)).toMatchObject({
+        status: 2,
+        out: '',
+        err: expect.stringContaining('Member 3 has no records, and others have'),
+      })
+      expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
+      expect(await wrongWith(right)).not.toHaveProperty(['member-3.rows'])
+      expect((await type({}, 'fences', 'raise', '--yes', '--store', right)).out).toContain('the fences of 1 record.')
+    },
+  )
 
   test('O14 a member of SQLite that has lost its folder is told of, and a file of text in its place keeps it stopped', async () => {
     const lost = join(folder, name(), 'q.db')

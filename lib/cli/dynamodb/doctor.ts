@@ -344,7 +344,7 @@ async function outcomeOf(
     const verdict = judge(error, tableName)
     if (verdict.kind === 'refused' || isCondition(error)) return allowed
     if (verdict.kind === 'fatal' && verdict.error.code === 'STORE_DENIED') {
-      const remedy = `Grant dynamodb:${action} on the table. ${neededFor} needs it.`
+      const remedy = `Grant dynamodb:${action} on the table. ${neededFor} needs it. A role that is limited by leadingKeys may have it for its own keys: do not widen that.`
       return { check, severity: ifDenied, found: `dynamodb:${action} is denied`, remedy }
     }
     const found = `dynamodb:${action} could not be tried (${error instanceof Error ? error.name : 'unknown'})`

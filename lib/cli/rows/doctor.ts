@@ -46,14 +46,16 @@ async function findingsOrFailure(database: Single): Promise<readonly Finding[]> 
 /** Each member by itself, and then what they are together. */
 async function quorumFindings(members: readonly Database[]): Promise<readonly Finding[]> {
   const each: (readonly Finding[])[] = []
+  const samples: Sample[] = []
   // In turn: the check of a large file of SQLite blocks the process, and the others' connections would time out.
   for (const member of members) {
     const own = await diagnose(member)
     const isAway = own.some(({ check, severity }) => check.endsWith('.server') && severity === 'error')
-    each.push([...own, ...(isAway ? [] : await foreignRows(member)), ...sharedAddress(member, members)])
+    samples.push(isAway ? { rows: [], isAll: false } : await sampleOf(member))
+    each.push([...own, ...sharedAddress(member, members)])
   }
-  const about = each.flatMap((findings, index) =>
-    findings.map((finding) => ({
+  const about = samples.flatMap((sample, index) =>
+    [...(each[index] ?? []), ...foreignRows(sample), ...lackOfRows(sample, samples)].map((finding) => ({
       ...finding,
       check: `member-${index + 1}.${finding.check}`,
       ...(finding.remedy === CREATE_TABLE && { remedy: `For a new quorum: alonce table create. ${EMPTIED}` }),
@@ -69,16 +71,34 @@ const SAMPLE_ROWS = 20
 /** Redis goes through the keys of others too. */
 const SAMPLE_SCAN = 200
 
-/** By a sample. */
-async function foreignRows({ rows }: Database): Promise<readonly Finding[]> {
-  const sample: Row[] = []
+interface Sample {
+  readonly rows: readonly Row[]
+  readonly isAll: boolean
+}
+
+async function sampleOf(member: Database): Promise<Sample> {
+  const rows: Row[] = []
+  let isAll = false
   try {
-    for await (const page of pagesOf(rows, { scanLimit: SAMPLE_SCAN }, SAMPLE_ROWS))
-      if (sample.push(...page.rows) >= SAMPLE_ROWS) break
+    for await (const page of pagesOf(member.rows, { scanLimit: SAMPLE_SCAN }, SAMPLE_ROWS)) {
+      isAll = page.next === undefined
+      if (rows.push(...page.rows) >= SAMPLE_ROWS) break
+    }
   } catch {
     // Why a member does not answer has been said.
   }
-  if (sample.every(isRegister)) return []
+  return { rows, isAll }
+}
+
+export const IF_EMPTY: string = `Name it as the applications do: its file, database, ?prefix= or ?table=. ${EMPTIED}`
+
+function lackOfRows({ rows, isAll }: Sample, all: readonly Sample[]): readonly Finding[] {
+  if (!isAll || rows.length > 0 || !all.some((other) => other.rows.some(isRegister))) return []
+  return [{ check: 'rows', severity: 'warning', found: 'it has no records, and others have', remedy: IF_EMPTY }]
+}
+
+function foreignRows({ rows }: Sample): readonly Finding[] {
+  if (rows.every(isRegister)) return []
   return [
     {
       check: 'rows',

@@ -1,10 +1,10 @@
 import type { DatabaseAddress } from '../../stores/address.ts'
 import { type Database, openDatabase } from '../../stores/databases.ts'
 import { EMPTIED } from '../../stores/quorum/hear.ts'
-import type { Backend, CreatedTable } from '../backend.ts'
+import type { Backend, CreatedTable, RaisedFences } from '../backend.ts'
 import { UsageError } from '../host.ts'
 import { rowsBackend } from './backend.ts'
-import { diagnose } from './doctor.ts'
+import { diagnose, IF_EMPTY } from './doctor.ts'
 import { pagesOf } from './pages.ts'
 import { createPostgresTable, hasPostgresTable, postgresMigration } from './postgres.ts'
 
@@ -16,7 +16,19 @@ const REACH = 'This raises the fences of one store. Run it for each ?table= or ?
 export async function openRows(address: DatabaseAddress): Promise<Backend> {
   const database = await openDatabase(address, BOUNDS)
   const reach = database.kind === 'sqlite' ? undefined : REACH
-  return { ...rowsBackend({ ...database, diagnose: () => diagnose(database) }), ...tableOf(database), reach }
+  const backend = rowsBackend({ ...database, diagnose: () => diagnose(database) })
+  async function* raiseFences(): AsyncGenerator<RaisedFences> {
+    if (database.kind === 'quorum') await refuseEmptyVoter(database.members)
+    yield* backend.raiseFences()
+  }
+  return { ...backend, ...tableOf(database), reach, raiseFences }
+}
+
+/** With one that is behind, it would outvote those who have a record, and the command would leave that out. Who is away has no vote. */
+async function refuseEmptyVoter(members: readonly Database[]): Promise<void> {
+  const inUse = await Promise.all(members.map((member) => hasRows(member).catch(() => undefined)))
+  if (inUse.includes(true) && inUse.includes(false))
+    throw new UsageError(`Member ${inUse.indexOf(false) + 1} has no records, and others have. ${IF_EMPTY}`)
 }
 
 /** PostgreSQL's. The others make what they need by themselves. */
