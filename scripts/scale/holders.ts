@@ -5,8 +5,9 @@ import { lockKey } from '../../lib/records/key.ts'
 import { lockTransition, MAX_MEMBERS, MAX_WAITERS } from '../../lib/records/lock-rules.ts'
 import type { LockRecord } from '../../lib/records/record.ts'
 import { exactly } from '../../lib/records/time.ts'
-import { address, encodeHead } from '../../lib/stores/dynamodb/item.ts'
+import { address } from '../../lib/stores/dynamodb/item.ts'
 import { lockRules } from '../../lib/stores/dynamodb/lock-writes.ts'
+import { encodeHead } from './head-item.ts'
 import type { PriceList } from './inputs.ts'
 
 /** What many readers or permits of one lock cost. All of them are in one item, and each renews its lease there. */

@@ -128,6 +128,15 @@ else {
       cause: { code: 'ER_HOST_NOT_PRIVILEGED' },
     })
   })
+  test('I33 the store for MySQL does not take a blocked host for an outage', async () => {
+    // The greeting alone: a real server blocks a host only if a name server has answered for its address.
+    const error = Buffer.concat([Buffer.of(0xff, 1129 % 256, 1129 >> 8), Buffer.from('Host is blocked')])
+    const blocking = createServer((socket) => socket.end(Buffer.concat([Buffer.of(error.length, 0, 0, 0), error])))
+    await once(blocking.listen(0, '127.0.0.1'), 'listening')
+    onTestFinished(() => void blocking.close())
+    const own = storePool(`mysql://root@127.0.0.1:${(blocking.address() as AddressInfo).port}/app`)
+    await expect(new MysqlRows(own).load('k')).rejects.toMatchObject({ code: 'STORE_DENIED' })
+  })
   test('an error of the store for MySQL does not show the record', async () => {
     const own = storePool(Object.assign(new URL(server.url), { pathname: '/sys' }).href)
     onTestFinished(() => own.end())

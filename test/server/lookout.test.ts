@@ -5,7 +5,7 @@ const groupOf = (...addresses: string[]) => ({ members: addresses.map((address) 
 
 test.each([
   [['a:1', 'b:1'], []],
-  [['a:1', 'c:1'], [expect.stringContaining('its cluster has a:1, b:1.')]],
+  [['a:1', 'c:1'], [expect.stringContaining('its cluster has a:1, b:1. Correct its --members')]],
 ])('a member that replays its log compares --members %j with the newest list that it has heard of', (members, expected) => {
   const said: string[] = []
   const surroundings = { transport: { members, group: groupOf('a:1', 'b:1') } }

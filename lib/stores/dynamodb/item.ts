@@ -83,8 +83,6 @@ export function headFields(record: AlonceRecord, rules: Rules): Optional {
   }
 }
 
-export const encodeHead = (record: AlonceRecord, rules: Rules): Item => withoutUndefined(headFields(record, rules))
-
 /** @throws AlonceError `RECORD_UNREADABLE`, `STORE_SCHEMA`: what lies in the table is never trusted. */
 export function decodeHead(item: Item, key: RecordKey, rules: Rules): AlonceRecord {
   const fields = new Fields(item, key)

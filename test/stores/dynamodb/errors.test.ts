@@ -181,6 +181,15 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     for (const [, , , take] of [...TAKERS, ...TAKERS]) await expect(world.run(take(store))).rejects.toMatchObject(denied)
   })
 
+  test('I33 a role without Query refuses the duplicate of a large result, and does not run it again', async () => {
+    const { world, store } = await storeWithout('Query')
+    const charge = vi.fn(() => randomBytes(5000).toString('hex'))
+    const deliver = () => world.run(withIdempotency({ store, ...operation, onStoreUnavailable: 'run-unprotected' }, charge))
+    await deliver()
+    await expect(deliver()).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    expect(charge).toHaveBeenCalledOnce()
+  })
+
   test('a role needs no PutItem, also for a large step, a retry and a large result', async () => {
     const { world, store } = await storeWithout('PutItem')
     const receipt = randomBytes(5000).toString('hex')
