@@ -388,6 +388,17 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(counts).toEqual(asked)
   })
 
+  test('I40 a new key is kept no longer in a process that was frozen, whose monotonic clock has stood still', async () => {
+    let [issued, frozenMs] = [0, 0]
+    const credentials = async () => ({ secretAccessKey: 'secret', accessKeyId: ++issued < 3 ? `key1/${issued}` : 'key2' })
+    const runtime = { ...systemRuntime, clock: { monotonic: () => 0, wall: () => Date.now() + frozenMs } }
+    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
+    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
+    await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+    frozenMs = 20_000
+    expect(await store.read(key)).toBeUndefined()
+  })
+
   test('I40 where the source fails for a moment, and the machine’s role stands in without rights, it is asked again', async () => {
     let nowMs = 0
     const keys = ['key1', 'role', 'key2']
