@@ -2,6 +2,7 @@ import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
@@ -692,14 +693,36 @@ describe('doctor finds what is wrong', () => {
       await type({}, 'run', 'job', '--store', right, '--', 'true')
       // The command may have ended before it had reached the third.
       await without(first.slice('sqlite:'.length), () => type({}, 'run', 'job', '--store', right, '--', 'true'))
+      expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
       expect(await type({}, 'fences', 'raise', '--yes', '--store', wrong)).toMatchObject({
         status: 2,
         out: '',
         err: expect.stringContaining('Member 3 has no records, and others have'),
       })
-      expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
       expect(await wrongWith(right)).not.toHaveProperty(['member-3.rows'])
       expect((await type({}, 'fences', 'raise', '--yes', '--store', right)).out).toContain('the fences of 1 record.')
+    },
+  )
+
+  test.skipIf(STORES.redis.missing)(
+    'O14 in fences raise, an empty member gets no vote by missing the first question',
+    async () => {
+      const [lost, whole] = [STORES.sqlite.url(), STORES.sqlite.url()]
+      const [right, wrong] = [STORES.redis.url(), new URL(STORES.redis.url())]
+      await type({}, 'run', 'job', '--store', `quorum: ${lost} ${whole} ${right}`, '--', 'true')
+      let connections = 0
+      const line = createServer((near) => {
+        if (++connections === 1) return void near.resetAndDestroy()
+        const far = connect(Number(new URL(right).port), '127.0.0.1')
+        for (const socket of [near, far]) socket.on('error', () => undefined)
+        near.pipe(far).pipe(near)
+      })
+      await once(line.listen(0, '127.0.0.1'), 'listening')
+      onTestFinished(() => void line.close())
+      wrong.port = String((line.address() as AddressInfo).port)
+      const raise = () => type({}, 'fences', 'raise', '--yes', '--store', `quorum: ${lost} ${whole} ${wrong}`)
+      const { status, out } = await without(lost.slice('sqlite:'.length), raise)
+      expect([status === 0, out]).toEqual([false, ''])
     },
   )
 

@@ -1,7 +1,9 @@
 import type { DatabaseAddress } from '../../stores/address.ts'
 import { type Database, openDatabase } from '../../stores/databases.ts'
 import { EMPTIED } from '../../stores/quorum/hear.ts'
-import type { Backend, CreatedTable, RaisedFences } from '../backend.ts'
+import { quorumRows } from '../../stores/quorum/store.ts'
+import type { Rows } from '../../stores/rows/rows.ts'
+import type { Backend, CreatedTable } from '../backend.ts'
 import { UsageError } from '../host.ts'
 import { rowsBackend } from './backend.ts'
 import { diagnose, IF_EMPTY } from './doctor.ts'
@@ -16,19 +18,30 @@ const REACH = 'This raises the fences of one store. Run it for each ?table= or ?
 export async function openRows(address: DatabaseAddress): Promise<Backend> {
   const database = await openDatabase(address, BOUNDS)
   const reach = database.kind === 'sqlite' ? undefined : REACH
-  const backend = rowsBackend({ ...database, diagnose: () => diagnose(database) })
-  async function* raiseFences(): AsyncGenerator<RaisedFences> {
-    if (database.kind === 'quorum') await refuseEmptyVoter(database.members)
-    yield* backend.raiseFences()
+  const backendOn = (rows: Rows): Backend => rowsBackend({ ...database, rows, diagnose: () => diagnose(database) })
+  const backend = { ...backendOn(database.rows), ...tableOf(database), reach }
+  if (database.kind !== 'quorum' || address.kind !== 'quorum') return backend
+  const options = { requestTimeoutMs: BOUNDS.requestTimeoutMs, keepMs: address.keepMs }
+  return {
+    ...backend,
+    async *raiseFences() {
+      yield* backendOn(quorumRows(await votersOf(database.members), options)).raiseFences()
+    },
   }
-  return { ...backend, ...tableOf(database), reach, raiseFences }
 }
 
-/** With one that is behind, it would outvote those who have a record, and the command would leave that out. Who is away has no vote. */
-async function refuseEmptyVoter(members: readonly Database[]): Promise<void> {
-  const inUse = await Promise.all(members.map((member) => hasRows(member).catch(() => undefined)))
+/** An empty member and one that is behind would outvote those who have a record. So who has not shown that it has rows stays away. */
+async function votersOf(members: readonly Database[]): Promise<readonly Rows[]> {
+  const answers = await Promise.allSettled(members.map(hasRows))
+  const inUse = answers.map((answer) => (answer.status === 'fulfilled' ? answer.value : undefined))
   if (inUse.includes(true) && inUse.includes(false))
     throw new UsageError(`Member ${inUse.indexOf(false) + 1} has no records, and others have. ${IF_EMPTY}`)
+  return members.map(({ rows }, at) => {
+    const answer = answers[at]
+    if (answer?.status !== 'rejected') return rows
+    const fail = (): Promise<never> => Promise.reject(answer.reason)
+    return { name: rows.name, load: fail, swap: fail }
+  })
 }
 
 /** PostgreSQL's. The others make what they need by themselves. */
