@@ -69,9 +69,11 @@ else {
   test('the store for MySQL acknowledges no write in an open transaction, as after a reset of its connection', async () => {
     const single = createPool({ uri: server.url, connectionLimit: 1 })
     onTestFinished(() => single.end())
+    const rows = new MysqlRows(single)
+    await rows.load('open')
     await single.query('SET autocommit = 0')
     const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
-    await expect(new MysqlRows(single).swap('open', undefined, row)).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
+    await expect(rows.swap('open', undefined, row)).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
   })
   test('I33 the store for MySQL does not take a dialect in which its statements are wrong for an outage', async () => {
     const single = createPool({ uri: server.url, connectionLimit: 1 })
@@ -81,7 +83,9 @@ else {
   })
   test('the store for MySQL keeps names and results apart, whatever character set its URL or its server names', async () => {
     // `init_connect` spares root.
-    await pool.query('GRANT SELECT, INSERT ON alonce TO plain@localhost IDENTIFIED BY "p", plain@`127.0.0.1` IDENTIFIED BY "p"')
+    await pool.query(
+      'GRANT SELECT, INSERT, UPDATE ON alonce TO plain@localhost IDENTIFIED BY "p", plain@`127.0.0.1` IDENTIFIED BY "p"',
+    )
     await pool.query("SET GLOBAL init_connect = 'SET NAMES latin1'")
     onTestFinished(async () => void (await pool.query("SET GLOBAL init_connect = ''")))
     const own = storePool(Object.assign(new URL(server.url), { username: 'plain', password: 'p', search: 'charset=latin1' }).href)
@@ -109,6 +113,17 @@ else {
     const own = storePool(Object.assign(new URL(server.url), wrong).href)
     onTestFinished(() => own.end())
     await expect(new MysqlRows(own).load('k')).rejects.toMatchObject({ code })
+  })
+  test.each([
+    ['may not update, and so could store no result', 'inserter', ['GRANT SELECT, INSERT ON alonce TO $']],
+    ['has an expired password', 'expired', ['GRANT ALL ON alonce TO $', 'ALTER USER $ PASSWORD EXPIRE']],
+  ])('I33 the store for MySQL begins nothing for a user who %s', async (_, username, statements) => {
+    for (const host of ['localhost', '`127.0.0.1`'])
+      for (const statement of ['CREATE USER $', ...statements]) await pool.query(statement.replace('$', `${username}@${host}`))
+    const own = storePool(Object.assign(new URL(server.url), { username }).href)
+    onTestFinished(() => own.end())
+    const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
+    await expect(new MysqlRows(own).swap(username, undefined, row)).rejects.toMatchObject({ code: 'STORE_DENIED' })
   })
   test('I33 the store for MySQL does not take a user whom wrong passwords have blocked for an outage', async () => {
     await pool.query("CREATE USER blocked@localhost IDENTIFIED BY 'new', blocked@`127.0.0.1` IDENTIFIED BY 'new'")
