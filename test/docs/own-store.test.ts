@@ -75,6 +75,19 @@ else {
     const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
     await expect(rows.swap('open', undefined, row)).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
   })
+  test('I11 the store for MySQL leaves no statement waiting for a locked row: they would use up the server’s connections', async () => {
+    const [own, other] = [storePool(server.url), await pool.getConnection()]
+    onTestFinished(async () => {
+      other.destroy()
+      await own.end()
+    })
+    const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
+    await other.query('BEGIN')
+    await other.query("INSERT INTO alonce VALUES ('locked', 1, '{}', NULL)")
+    await expect(new MysqlRows(own).swap('locked', undefined, row)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    const [waiting] = await pool.query("SELECT id FROM information_schema.processlist WHERE info LIKE 'INSERT IGNORE%locked%'")
+    expect(waiting).toEqual([])
+  })
   test('I33 the store for MySQL does not take a dialect in which its statements are wrong for an outage', async () => {
     const single = createPool({ uri: server.url, connectionLimit: 1 })
     onTestFinished(() => single.end())
