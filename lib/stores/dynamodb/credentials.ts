@@ -86,7 +86,7 @@ export class Credentials {
 
   /** After a request with this key has failed. If the key is at fault: when the source has answered, or why it has not. */
   afterFailure(error: unknown, nowMs: number): Promise<void> | undefined {
-    const { mustFetch, awaitsKey } = this.refusals.judge(error, nowMs, this.#lastWallMs)
+    const { mustFetch, awaitsKey } = this.refusals.judge(error, { monotonic: nowMs, wall: this.#lastWallMs })
     if (mustFetch) {
       this.#noteEnd()
       if (this.#question?.isAnew) this.#repeatLost(nowMs)

@@ -399,16 +399,20 @@ describe.skipIf(dynamodbMissing)('errors of DynamoDB say what to do', () => {
     expect(await store.read(key)).toBeUndefined()
   })
 
-  test('I40 where the source fails for a moment, and the machine’s role stands in without rights, it is asked again', async () => {
-    let nowMs = 0
-    const keys = ['key1', 'role', 'key2']
-    const credentials = async () => ({ accessKeyId: keys.shift() as string, secretAccessKey: 'secret' })
-    const runtime = { ...systemRuntime, clock: { monotonic: () => nowMs, wall: () => Date.now() } }
-    const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
-    const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
-    for (nowMs of [0, 1000, 16_000]) await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
-    expect(await store.read(key)).toBeUndefined()
-  })
+  test.each(['awake', 'frozen'])(
+    'I40 where the machine’s role stands in without rights, the source is asked again: %s',
+    async (state) => {
+      let nowMs = 0
+      const keys = ['key1', 'role', 'key2']
+      const credentials = async () => ({ accessKeyId: keys.shift() as string, secretAccessKey: 'secret' })
+      const clock = { monotonic: () => (state === 'awake' ? nowMs : 0), wall: () => Date.now() + (state === 'awake' ? 0 : nowMs) }
+      const runtime = { ...systemRuntime, clock }
+      const clientConfig = localConfig({ credentials, requestHandler: refusingFirstKey('UnrecognizedClientException') })
+      const store = dynamodbStore({ tableName: 'alonce', clientConfig, runtime })
+      for (nowMs of [0, 1000, 16_000]) await expect(store.read(key)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+      expect(await store.read(key)).toBeUndefined()
+    },
+  )
 
   const release = { type: 'lock.release', key, owner: 'A' } as const
 
