@@ -75,18 +75,41 @@ else {
     const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
     await expect(rows.swap('open', undefined, row)).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
   })
-  test('I11 the store for MySQL leaves no statement waiting for a locked row: they would use up the server’s connections', async () => {
+  /** The store's rows, beside somebody else's connection that has sent these statements. */
+  async function beside(...statements: string[]): Promise<Rows> {
     const [own, other] = [storePool(server.url), await pool.getConnection()]
     onTestFinished(async () => {
-      other.destroy()
+      await other.query('ROLLBACK')
+      await other.query('UNLOCK TABLES')
+      other.release()
       await own.end()
     })
+    for (const statement of statements) await other.query(statement)
+    return new MysqlRows(own)
+  }
+  const UNCOMMITTED = ['BEGIN', "INSERT INTO alonce VALUES ('locked', 1, '{}', NULL)"]
+  test.each([
+    ['row', UNCOMMITTED],
+    ['table', ['LOCK TABLES alonce READ']],
+  ])('I11 the store for MySQL leaves no statement waiting for a locked %s, to use up connections', async (_, statements) => {
     const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
-    await other.query('BEGIN')
-    await other.query("INSERT INTO alonce VALUES ('locked', 1, '{}', NULL)")
-    await expect(new MysqlRows(own).swap('locked', undefined, row)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
-    const [waiting] = await pool.query("SELECT id FROM information_schema.processlist WHERE info LIKE 'INSERT IGNORE%locked%'")
-    expect(waiting).toEqual([])
+    const refusal = { code: 'STORE_UNAVAILABLE', maybeApplied: false, cause: { code: 'ER_LOCK_WAIT_TIMEOUT' } }
+    await expect((await beside(...statements)).swap('locked', undefined, row)).rejects.toMatchObject(refusal)
+  })
+  test('the store for MySQL shows no write that is not committed, whatever its server’s default', async () => {
+    await pool.query('SET GLOBAL TRANSACTION ISOLATION LEVEL READ UNCOMMITTED')
+    onTestFinished(async () => void (await pool.query('SET GLOBAL TRANSACTION ISOLATION LEVEL REPEATABLE READ')))
+    expect(await (await beside(...UNCOMMITTED)).load('locked')).toMatchObject({ row: undefined })
+  })
+  test('the store for MySQL reads from a server that takes no writes, as in a switchover', async () => {
+    await pool.query(
+      'GRANT SELECT, INSERT, UPDATE ON alonce TO reader@localhost IDENTIFIED BY "p", reader@`127.0.0.1` IDENTIFIED BY "p"',
+    )
+    await pool.query('SET GLOBAL read_only = 1')
+    onTestFinished(async () => void (await pool.query('SET GLOBAL read_only = 0')))
+    const own = storePool(Object.assign(new URL(server.url), { username: 'reader', password: 'p' }).href)
+    onTestFinished(() => own.end())
+    expect(await new MysqlRows(own).load('k')).toMatchObject({ row: undefined })
   })
   test('I33 the store for MySQL does not take a dialect in which its statements are wrong for an outage', async () => {
     const single = createPool({ uri: server.url, connectionLimit: 1 })
