@@ -179,9 +179,12 @@ else {
       cause: { code: 'ER_HOST_NOT_PRIVILEGED' },
     })
   })
-  test('I33 the store for MySQL does not take a blocked host for an outage', async () => {
+  test.each([
+    ['a blocked host', 1129],
+    ['a login without TLS', 3159],
+  ])('I33 the store for MySQL does not take %s for an outage', async (_, errno) => {
     // The greeting alone: a real server blocks a host only if a name server has answered for its address.
-    const error = Buffer.concat([Buffer.of(0xff, 1129 % 256, 1129 >> 8), Buffer.from('Host is blocked')])
+    const error = Buffer.concat([Buffer.of(0xff, errno % 256, errno >> 8), Buffer.from('Refused')])
     const blocking = createServer((socket) => socket.end(Buffer.concat([Buffer.of(error.length, 0, 0, 0), error])))
     await once(blocking.listen(0, '127.0.0.1'), 'listening')
     onTestFinished(() => void blocking.close())
