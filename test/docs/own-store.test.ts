@@ -161,6 +161,17 @@ else {
     const row = { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }
     await expect(new MysqlRows(own).swap(username, undefined, row)).rejects.toMatchObject({ code: 'STORE_DENIED' })
   })
+  test('I33 the store for MySQL begins nothing more once its user has lost the right to update', async () => {
+    const user = 'demoted@localhost, demoted@`127.0.0.1`'
+    await pool.query(`CREATE USER ${user}`)
+    await pool.query(`GRANT SELECT, INSERT, UPDATE ON alonce TO ${user}`)
+    const own = storePool(Object.assign(new URL(server.url), { username: 'demoted' }).href)
+    onTestFinished(() => own.end())
+    const [rows, row] = [new MysqlRows(own), { version: 1, body: '{}', purgeAtMs: undefined, untilMs: EVER }]
+    expect(await rows.swap('before', undefined, row)).toMatchObject({ applied: true })
+    await pool.query(`REVOKE UPDATE ON alonce FROM ${user}`)
+    await expect(rows.swap('after', undefined, row)).rejects.toMatchObject({ code: 'STORE_DENIED' })
+  })
   test('I33 the store for MySQL does not take a user whom wrong passwords have blocked for an outage', async () => {
     await pool.query("CREATE USER blocked@localhost IDENTIFIED BY 'new', blocked@`127.0.0.1` IDENTIFIED BY 'new'")
     await pool.query('SET GLOBAL max_password_errors = 1')
