@@ -85,12 +85,12 @@ export class Credentials {
   }
 
   /** After a request with this key has failed. If the key is at fault: when the source has answered, or why it has not. */
-  afterFailure(error: unknown, nowMs: number): Promise<void> | undefined {
-    const { mustFetch, awaitsKey } = this.refusals.judge(error, { monotonic: nowMs, wall: this.#lastWallMs })
+  afterFailure(error: unknown, sent: ClockReading): Promise<void> | undefined {
+    const { mustFetch, awaitsKey } = this.refusals.judge(error, sent)
     if (mustFetch) {
       this.#noteEnd()
-      if (this.#question?.isAnew) this.#repeatLost(nowMs)
-      else this.#ask(nowMs, true)
+      if (this.#question?.isAnew) this.#repeatLost(sent.monotonic)
+      else this.#ask(sent.monotonic, true)
     }
     return awaitsKey ? Promise.resolve(this.#question?.answered) : undefined
   }

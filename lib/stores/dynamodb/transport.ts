@@ -198,7 +198,7 @@ function ownClient(config: DynamoDBClientConfig): Client {
       if (writes) credentials.refusals.hasWritten()
       return output
     } catch (error) {
-      const nextKey = key === credentials.key ? credentials.afterFailure(error, at.monotonic) : undefined
+      const nextKey = key === credentials.key ? credentials.afterFailure(error, at) : undefined
       log.awaitsKey = nextKey !== undefined
       await nextKey
       log.hasNewKey = key !== credentials.key
