@@ -8,7 +8,7 @@ import { dirname, join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { Redis } from 'ioredis'
 import pg from 'pg'
-import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
+import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import type { Finding } from '../../lib/cli/backend.ts'
 import type { CliHost } from '../../lib/cli/host.ts'
 import { alonce } from '../../lib/cli/program.ts'
@@ -704,6 +704,36 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
+  test.each([[['get', 'job']], [['ls', '--all']]])(
+    'O14 %j with an empty member under a wrong name erases nothing',
+    async (look) => {
+      const [behind, whole, right] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [
+        string,
+        string,
+        string,
+      ]
+      const others = `quorum: sqlite:${behind} sqlite:${whole}`
+      const [url, wrong] = [`${others} sqlite:${right}`, `${others} ${STORES.sqlite.url()}`]
+      const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
+      const fence = async () => JSON.parse((await type({}, 'get', 'job', '--json', '--store', url)).out).fence
+      await job()
+      const granted = await without(behind, () => job().then(fence))
+      const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+      onTestFinished(() => warn.mockRestore())
+      const { status } = await without(whole, () => type({}, ...look, '--store', wrong))
+      expect(await without(right, fence)).toBe(granted)
+      expect([status, warn.mock.calls.join()]).toEqual([1, expect.stringContaining('Member 3 has no records')])
+      expect((await type({}, ...look, '--store', wrong)).status).toBe(0)
+      expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
+    },
+  )
+
+  test('O14 run takes its lock with a member that has missed every write', async () => {
+    const [first, second, last] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
+    const job = () => type({}, 'run', 'job', '--store', `quorum: sqlite:${first} sqlite:${second} sqlite:${last}`, '--', 'true')
+    expect([(await without(last, job)).status, (await without(first, job)).status]).toEqual([0, 0])
+  })
+
   test.skipIf(STORES.redis.missing)(
     'O14 in fences raise, an empty member gets no vote by missing the first question',
     async () => {
@@ -721,8 +751,9 @@ describe('doctor finds what is wrong', () => {
       onTestFinished(() => void line.close())
       wrong.port = String((line.address() as AddressInfo).port)
       const raise = () => type({}, 'fences', 'raise', '--yes', '--store', `quorum: ${lost} ${whole} ${wrong}`)
-      const { status, out } = await without(lost.slice('sqlite:'.length), raise)
-      expect([status === 0, out]).toEqual([false, ''])
+      const { status, out, err } = await without(lost.slice('sqlite:'.length), raise)
+      expect([status, out, err]).toEqual([1, '', expect.stringContaining('file is not a database')])
+      expect(connections).toBeGreaterThan(0)
     },
   )
 
@@ -874,10 +905,10 @@ describe('doctor finds what is wrong', () => {
   test('ls shows a record of a quorum once, though it has to repair it', async () => {
     const urls = [1, 2, 3].map(() => `sqlite:${join(folder, `${name()}.db`)}`)
     await using store = await openStore(`quorum: ${urls.join(' ')}`)
-    await withLock({ store, key: 'job' }, () => undefined)
+    for (const key of ['job', 'other']) await withLock({ store, key }, () => undefined)
     using database = new DatabaseSync(urls[1]?.slice('sqlite:'.length) ?? '')
-    database.exec('DELETE FROM alonce')
-    const { out } = await type({}, 'ls', '--all', '--json', '--store', `quorum: ${urls[0]} ${urls[1]} redis://127.0.0.1:1`)
+    expect(database.prepare("DELETE FROM alonce WHERE key = 'lock/job'").run().changes).toBe(1)
+    const { out } = await type({}, 'ls', 'job', '--all', '--json', '--store', `quorum: ${urls[0]} ${urls[1]} redis://127.0.0.1:1`)
     expect(JSON.parse(out).records).toMatchObject([{ key: 'lock/job' }])
   })
 

@@ -1,3 +1,4 @@
+import { AlonceError } from '../../errors.ts'
 import type { DatabaseAddress } from '../../stores/address.ts'
 import { type Database, openDatabase } from '../../stores/databases.ts'
 import { EMPTIED } from '../../stores/quorum/hear.ts'
@@ -18,24 +19,49 @@ const REACH = 'This raises the fences of one store. Run it for each ?table= or ?
 export async function openRows(address: DatabaseAddress): Promise<Backend> {
   const database = await openDatabase(address, BOUNDS)
   const reach = database.kind === 'sqlite' ? undefined : REACH
-  const backendOn = (rows: Rows): Backend => rowsBackend({ ...database, rows, diagnose: () => diagnose(database) })
-  const backend = { ...backendOn(database.rows), ...tableOf(database), reach }
-  if (database.kind !== 'quorum' || address.kind !== 'quorum') return backend
+  const backendOn = (rows: Rows): Backend => ({
+    ...rowsBackend({ ...database, rows, diagnose: () => diagnose(database) }),
+    ...tableOf(database),
+    reach,
+  })
+  if (database.kind !== 'quorum' || address.kind !== 'quorum') return backendOn(database.rows)
   const options = { requestTimeoutMs: BOUNDS.requestTimeoutMs, keepMs: address.keepMs }
   return {
-    ...backend,
+    ...backendOn(quorumRows(database.members.map(unwrittenIfEmpty), options)),
+    probe: backendOn(database.rows).read,
     async *raiseFences() {
       yield* backendOn(quorumRows(await votersOf(database.members), options)).raiseFences()
     },
   }
 }
 
+/** A reader writes where members disagree. One that is behind, and an empty one under a wrong name, would overwrite the newest record. */
+function unwrittenIfEmpty(member: Database, at: number): Rows {
+  const { rows } = member
+  let isInUse: Promise<boolean> | undefined
+  return {
+    name: rows.name,
+    load: (key) => rows.load(key),
+    async swap(...swap) {
+      isInUse ??= hasRows(member).catch((error) => {
+        isInUse = undefined
+        throw error
+      })
+      if (await isInUse) return rows.swap(...swap)
+      throw new AlonceError('CONFIG_INVALID', whyNoVote(at), { maybeApplied: false })
+    },
+    ...(rows.list && { list: rows.list.bind(rows) }),
+    ...(rows.purge && { purge: rows.purge.bind(rows) }),
+  }
+}
+
+const whyNoVote = (at: number): string => `Member ${at + 1} has no records, and others have. ${IF_EMPTY}`
+
 /** An empty member and one that is behind would outvote those who have a record. So who has not shown that it has rows stays away. */
 async function votersOf(members: readonly Database[]): Promise<readonly Rows[]> {
   const answers = await Promise.allSettled(members.map(hasRows))
   const inUse = answers.map((answer) => (answer.status === 'fulfilled' ? answer.value : undefined))
-  if (inUse.includes(true) && inUse.includes(false))
-    throw new UsageError(`Member ${inUse.indexOf(false) + 1} has no records, and others have. ${IF_EMPTY}`)
+  if (inUse.includes(true) && inUse.includes(false)) throw new UsageError(whyNoVote(inUse.indexOf(false)))
   return members.map(({ rows }, at) => {
     const answer = answers[at]
     if (answer?.status !== 'rejected') return rows
