@@ -61,6 +61,9 @@ const tag = (place: number): string => `$${place}::text AS tag`
 // Asked before our own write begins: that gives the transaction a number, too.
 const WRITER = 'writer AS MATERIALIZED (SELECT pg_current_xact_id_if_assigned() AS id)'
 const IS_FREE = '(SELECT id FROM writer) IS NULL'
+/** Changes nothing. A role that may only insert would begin payments, and store no result. */
+const mayUpdate = (table: string): string =>
+  `may_update AS (UPDATE ${table} SET version = version, body = body, purge_at = purge_at WHERE false)`
 const WRITTEN = `concat('written ', pg_current_xact_id_if_assigned())`
 const answer = (isWritten: string, row: string): string =>
   `SELECT concat_ws(' ', ${NOW_MS}, CASE WHEN ${isWritten} THEN ${WRITTEN} WHEN ${IS_FREE} THEN ${row} ELSE '${OPEN}' END) AS seen`
@@ -87,7 +90,7 @@ export function statements(name: string): Statements {
     batch: (kind, count) => (batches[kind][count] ??= batch(table, kind, count)),
     load: load(row),
     fetch: load(`(SELECT ${ROW} FROM ${table} r WHERE r.key = $1)`),
-    insert: `WITH ${WRITER}, done AS (
+    insert: `WITH ${WRITER}, ${mayUpdate(table)}, done AS (
         INSERT INTO ${table} (key, version, body, purge_at) SELECT $1::text, $2::bigint, $3::text, to_timestamp($4::float8)
         WHERE ${IS_FREE} AND ${isInTime} AND NOT EXISTS (SELECT FROM ${table} WHERE key = $1)
         ON CONFLICT (key) DO NOTHING RETURNING 1
@@ -146,7 +149,7 @@ function batch(table: string, kind: Write, count: number): string {
   )
   const isAllowed = `${IS_FREE} AND ${NOW_MS} <= a.until`
   // Not NOT EXISTS: that becomes a join, which may change the order of the keys.
-  const insert = `asked (n, key, version, body, purge, until) AS (VALUES ${values}), done AS (
+  const insert = `asked (n, key, version, body, purge, until) AS (VALUES ${values}), ${mayUpdate(table)}, done AS (
       INSERT INTO ${table} (key, version, body, purge_at) SELECT key, version, body, to_timestamp(purge) FROM asked a
       WHERE ${isAllowed} AND (SELECT 1 FROM ${table} t WHERE t.key = a.key) IS NULL
       ON CONFLICT (key) DO NOTHING RETURNING key)`

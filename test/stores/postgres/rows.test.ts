@@ -5,7 +5,7 @@ import { PGlite } from '@electric-sql/pglite'
 import pg from 'pg'
 import postgres from 'postgres'
 import postgres3 from 'postgres3'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { lockKey } from '../../../lib/records/key.ts'
 import { type PostgresClient, postgresRows, postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { rowStore } from '../../../lib/stores/rows/row-store.ts'
@@ -453,6 +453,21 @@ else
       const lost = Object.assign(new Error('unable to read data from DB node 0'), { code: 'XX000', severity: 'FATAL' })
       const rows = postgresRows({ client: { query: () => Promise.reject(lost) } })
       await expect(rows.swap('k', undefined, { ...row(1), untilMs: EVER })).rejects.toMatchObject({ maybeApplied: true })
+    })
+
+    test.each([
+      ['SELECT, INSERT', 1],
+      ['SELECT, INSERT', 20],
+      ['SELECT, INSERT, UPDATE (version, body)', 1],
+    ])('I33 a role with only %s could store no result, and so begins nothing: %i at once', async (rights, length) => {
+      const [{ name }, username] = [await open(), table()]
+      await pool.query(`CREATE ROLE ${username} LOGIN; GRANT ${rights} ON ${name} TO ${username}`)
+      const client = new pg.Pool({ connectionString: Object.assign(new URL(serverUrl('postgres')), { username }).href })
+      onTestFinished(() => client.end())
+      const rows = postgresRows({ client, table: name })
+      const swap = (_: unknown, key: number) =>
+        rows.swap(`${key}`, undefined, { ...row(1), untilMs: EVER }).catch(({ code }) => code)
+      expect(new Set(await Promise.all(Array.from({ length }, swap)))).toEqual(new Set(['STORE_DENIED']))
     })
 
     test('what is missing or denied is said, with what to do', async () => {
