@@ -12,8 +12,8 @@ export interface Backend {
   readonly hasOwnTime?: boolean | undefined
   /** Reads a record without its result, which may be large or damaged. The read is linearizable. */
   read(key: RecordKey): Promise<AlonceRecord | undefined>
-  /** Fails if the store is out of reach. Left out where `read` fails for no other reason than a write would. */
-  readonly probe?: ((key: RecordKey) => Promise<unknown>) | undefined
+  /** For commands that only look. Left out where a read never writes. */
+  readonly onlooker?: Backend | undefined
   /** What the store does for a command. Its errors name the library's options; these say what an operator can do. */
   explained<T>(work: Promise<T>): Promise<T>
   /** The store's time, from the latest answer to `read` or `list`. */

@@ -31,9 +31,9 @@ export interface Job {
 const SIGNAL_NUMBER: { readonly [signal in StopSignal]: number } = { SIGHUP: 1, SIGINT: 2, SIGTERM: 15 }
 
 export async function run(session: Session, job: Job): Promise<number> {
-  const { store, read, explained, probe = read } = await session.open(() => ownFile(session))
+  const { store, read, explained } = await session.open(() => ownFile(session))
   // Without a way to the store this says so at once. The store would try for longer.
-  await probe(lockKeyOf(lockNameOf(job.lock)))
+  await read(lockKeyOf(lockNameOf(job.lock)))
   const lock = await explained(acquire(session, store, job))
   if (typeof lock === 'number') return lock
   return runWithLock(session, lock, { job, store })

@@ -15,6 +15,7 @@ import { alonce } from '../../lib/cli/program.ts'
 import { redisFindings } from '../../lib/cli/rows/redis.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
 import { acquireLock, type CrashedAttempt, type Operation, withIdempotency, withLock } from '../../lib/index.ts'
+import { lockKey } from '../../lib/records/key.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
@@ -727,6 +728,25 @@ describe('doctor finds what is wrong', () => {
       expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
     },
   )
+
+  test.skipIf(STORES.redis.missing)('O14 a member of Redis under half of its prefix counts as empty', async () => {
+    const first = join(folder, `${name()}.db`)
+    const wrong = `quorum: sqlite:${first} ${STORES.sqlite.url()} ${STORES.redis.url()}`
+    const job = () => type({}, 'run', 'job', '--store', `${wrong}shop:`, '--', 'true')
+    const { status } = await job().then(() => without(first, job))
+    expect([status, (await type({}, 'fences', 'raise', '--yes', '--store', wrong)).status]).toEqual([0, 2])
+    expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
+  })
+
+  test('O14 break frees a lock with a member that has missed every write', async () => {
+    const [first, second, last] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
+    const url = `quorum: sqlite:${first} sqlite:${second} sqlite:${last}`
+    await without(last, async () => {
+      await using store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
+      await store.execute({ type: 'lock.acquire', key: lockKey('job'), owner: 'a', leaseMs: 600_000 })
+    })
+    expect((await without(first, () => type({}, 'break', 'job', '--reason', 'hung', '--yes', '--store', url))).status).toBe(0)
+  })
 
   test('O14 run takes its lock with a member that has missed every write', async () => {
     const [first, second, last] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]

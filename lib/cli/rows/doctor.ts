@@ -9,7 +9,7 @@ import { type Row, withoutArguments } from '../../stores/rows/rows.ts'
 import { nameIn } from '../../stores/sqlite-rows.ts'
 import type { Finding } from '../backend.ts'
 import { durationText, megabytes } from '../format.ts'
-import { pagesOf } from './pages.ts'
+import { isOwn, pagesOf } from './pages.ts'
 import { poolerFindings } from './pooler.ts'
 import { CREATE_TABLE, postgresFindings } from './postgres.ts'
 import { redisFindings } from './redis.ts'
@@ -82,7 +82,7 @@ async function sampleOf(member: Database): Promise<Sample> {
   try {
     for await (const page of pagesOf(member.rows, { scanLimit: SAMPLE_SCAN }, SAMPLE_ROWS)) {
       isAll = page.next === undefined
-      if (rows.push(...page.rows) >= SAMPLE_ROWS) break
+      if (rows.push(...page.rows.filter(isOwn)) >= SAMPLE_ROWS) break
     }
   } catch {
     // Why a member does not answer has been said.
@@ -193,6 +193,7 @@ const NETWORKS: ReadonlyMap<number, string> = new Map([
   [0x00c36400, 'Ceph'],
   [0x5346414f, 'AFS'],
 ])
+const FUSE = 0x65735546
 const OVERLAY = 0x794c7630
 /** tmpfs and ramfs. */
 const IN_MEMORY = [0x01021994, 0x858458f6]
@@ -211,6 +212,10 @@ function placeFinding(type: number): Finding {
   if (IN_MEMORY.includes(type >>> 0)) {
     const found = 'one in memory: a reboot forgets locks and results'
     return { check, severity: 'note', found, remedy: 'Put the file on a local disk.' }
+  }
+  if (type === FUSE) {
+    const found = 'one of FUSE: if that reaches a bucket or another machine, two machines can both win'
+    return { check, severity: 'warning', found, remedy: 'Put the file on a local disk.' }
   }
   if (type !== OVERLAY) return { check, severity: 'ok', found: 'a local one' }
   return {

@@ -8,7 +8,7 @@ import type { Backend, CreatedTable } from '../backend.ts'
 import { UsageError } from '../host.ts'
 import { rowsBackend } from './backend.ts'
 import { diagnose, IF_EMPTY } from './doctor.ts'
-import { pagesOf } from './pages.ts'
+import { isOwn, pagesOf } from './pages.ts'
 import { createPostgresTable, hasPostgresTable, postgresMigration } from './postgres.ts'
 
 /** Longer than the store's defaults: a user's machine is farther from the database than a server of the application. */
@@ -19,16 +19,13 @@ const REACH = 'This raises the fences of one store. Run it for each ?table= or ?
 export async function openRows(address: DatabaseAddress): Promise<Backend> {
   const database = await openDatabase(address, BOUNDS)
   const reach = database.kind === 'sqlite' ? undefined : REACH
-  const backendOn = (rows: Rows): Backend => ({
-    ...rowsBackend({ ...database, rows, diagnose: () => diagnose(database) }),
-    ...tableOf(database),
-    reach,
-  })
-  if (database.kind !== 'quorum' || address.kind !== 'quorum') return backendOn(database.rows)
+  const backendOn = (rows: Rows): Backend => rowsBackend({ ...database, rows, diagnose: () => diagnose(database) })
+  const backend = { ...backendOn(database.rows), ...tableOf(database), reach }
+  if (database.kind !== 'quorum' || address.kind !== 'quorum') return backend
   const options = { requestTimeoutMs: BOUNDS.requestTimeoutMs, keepMs: address.keepMs }
   return {
-    ...backendOn(quorumRows(database.members.map(unwrittenIfEmpty), options)),
-    probe: backendOn(database.rows).read,
+    ...backend,
+    onlooker: backendOn(quorumRows(database.members.map(unwrittenIfEmpty), options)),
     async *raiseFences() {
       yield* backendOn(quorumRows(await votersOf(database.members), options)).raiseFences()
     },
@@ -42,16 +39,16 @@ function unwrittenIfEmpty(member: Database, at: number): Rows {
   return {
     name: rows.name,
     load: (key) => rows.load(key),
-    async swap(...swap) {
+    async swap(key, version, next) {
+      if (version !== undefined) return rows.swap(key, version, next)
       isInUse ??= hasRows(member).catch((error) => {
         isInUse = undefined
         throw error
       })
-      if (await isInUse) return rows.swap(...swap)
+      if (await isInUse) return rows.swap(key, version, next)
       throw new AlonceError('CONFIG_INVALID', whyNoVote(at), { maybeApplied: false })
     },
     ...(rows.list && { list: rows.list.bind(rows) }),
-    ...(rows.purge && { purge: rows.purge.bind(rows) }),
   }
 }
 
@@ -95,6 +92,6 @@ async function refuseEmptiedMember(members: readonly Database[]): Promise<void> 
 }
 
 async function hasRows({ rows }: Database): Promise<boolean> {
-  for await (const page of pagesOf(rows)) if (page.rows.length > 0) return true
+  for await (const page of pagesOf(rows)) if (page.rows.some(isOwn)) return true
   return false
 }
