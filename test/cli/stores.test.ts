@@ -36,7 +36,7 @@ interface Printed {
   readonly err: string
 }
 
-/** Types a command at a pipe, not at a terminal. */
+/** Types a command at a pipe, not at a terminal. `watch` is interrupted after its first look. */
 async function type(env: CliHost['env'], ...args: readonly string[]): Promise<Printed> {
   const printed = { out: '', err: '' }
   const output = (stream: 'out' | 'err'): CliHost['out'] => ({ isTTY: false, write: (text) => (printed[stream] += text) })
@@ -49,7 +49,10 @@ async function type(env: CliHost['env'], ...args: readonly string[]): Promise<Pr
     label: 'desk pid 1',
     stateFolder: join(folder, 'state'),
     versions: { alonce: '0.0.0', node: process.versions.node },
-    onSignals: () => () => undefined,
+    onSignals([first], interrupt) {
+      if (first && args[0] === 'watch') queueMicrotask(() => interrupt(first))
+      return () => undefined
+    },
   })
   return { status, ...printed }
 }
@@ -705,29 +708,43 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
-  test.each([[['get', 'job']], [['ls', '--all']]])(
-    'O14 %j with an empty member under a wrong name erases nothing',
-    async (look) => {
-      const [behind, whole, right] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [
-        string,
-        string,
-        string,
-      ]
-      const others = `quorum: sqlite:${behind} sqlite:${whole}`
-      const [url, wrong] = [`${others} sqlite:${right}`, `${others} ${STORES.sqlite.url()}`]
-      const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
-      const fence = async () => JSON.parse((await type({}, 'get', 'job', '--json', '--store', url)).out).fence
-      await job()
-      const granted = await without(behind, () => job().then(fence))
-      const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
-      onTestFinished(() => warn.mockRestore())
-      const { status } = await without(whole, () => type({}, ...look, '--store', wrong))
-      expect(await without(right, fence)).toBe(granted)
-      expect([status, warn.mock.calls.join()]).toEqual([1, expect.stringContaining('Member 3 has no records')])
-      expect((await type({}, ...look, '--store', wrong)).status).toBe(0)
-      expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
-    },
-  )
+  /** A quorum whose first member has missed the last grant of `job`. */
+  async function oneBehind() {
+    const files = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
+    const url = `quorum: ${files.map((file) => `sqlite:${file}`).join(' ')}`
+    const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
+    const fence = async (): Promise<number> => JSON.parse((await type({}, 'get', 'job', '--json', '--store', url)).out).fence
+    await without(files[2], job)
+    const granted = await without(files[0], () => job().then(fence))
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+    onTestFinished(() => warn.mockRestore())
+    return { files, url, fence, granted, warnings: () => warn.mock.calls.join() }
+  }
+  const LOOKS = [[['get', 'job']], [['ls', '--all']], [['watch', 'job']]]
+  const look = async (words: readonly string[], url: string) => (await type({}, ...words, '--json', '--store', url)).out
+
+  test.each(LOOKS)('O14 %j erases nothing with a member under a wrong name that has rows', async (words) => {
+    const { files, fence, granted } = await oneBehind()
+    const [behind, whole, right] = files
+    const wrong = `quorum: sqlite:${behind} sqlite:${whole} ${STORES.sqlite.url()}`
+    await without(whole, () => type({}, 'run', 'other', '--store', wrong, '--', 'true').then(() => look(words, wrong)))
+    expect(await without(right, fence)).toBe(granted)
+  })
+
+  test.each(LOOKS)('O14 %j shows the newest record where members disagree, says so, and writes nothing', async (words) => {
+    const { files, url, granted, warnings } = await oneBehind()
+    const rows = () =>
+      files.map((file) => {
+        using database = new DatabaseSync(file)
+        return database.prepare('SELECT * FROM alonce').all()
+      })
+    const before = rows()
+    expect(await look(words, url)).toContain(`"fence":${granted},`)
+    expect(warnings()).not.toContain('no majority agrees')
+    expect(await without(files[1], () => look(words, url))).toContain(`"fence":${granted},`)
+    expect(warnings()).toContain('no majority agrees on lock/job')
+    expect(rows()).toEqual(before)
+  })
 
   test.skipIf(STORES.redis.missing)('O14 a member of Redis under half of its prefix counts as empty', async () => {
     const first = join(folder, `${name()}.db`)
