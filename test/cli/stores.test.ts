@@ -755,6 +755,17 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
   })
 
+  test.skipIf(STORES.quorum.missing)('O14 with all members under half of their prefix, nothing is raised or made', async () => {
+    const halves = [STORES.redis.url(), STORES.redis.url(), STORES.redis.url()]
+    await type({}, 'run', 'job', '--store', `quorum: ${halves.map((half) => `${half}shop:`).join(' ')}`, '--', 'true')
+    const wrong = `quorum: ${halves.join(' ')}`
+    const refused = { status: 2, err: expect.stringContaining('the beginning of another') }
+    expect(await type({}, 'fences', 'raise', '--yes', '--store', wrong)).toMatchObject(refused)
+    const lost = `quorum: ${halves[0]} ${halves[1]} ${STORES.postgres.url()}`
+    expect(await type({}, 'table', 'create', '--store', lost)).toMatchObject(refused)
+    expect(Object.values(await wrongWith(wrong)).map(({ found }) => found)).toContainEqual(refused.err)
+  })
+
   test('O14 break frees a lock with a member that has missed every write', async () => {
     const [first, second, last] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
     const url = `quorum: sqlite:${first} sqlite:${second} sqlite:${last}`

@@ -5,7 +5,7 @@ import { systemClock } from '../../runtime.ts'
 import type { Database } from '../../stores/databases.ts'
 import { EMPTIED } from '../../stores/quorum/hear.ts'
 import { isRegister } from '../../stores/quorum/register.ts'
-import { type Row, withoutArguments } from '../../stores/rows/rows.ts'
+import { type ListedRows, withoutArguments } from '../../stores/rows/rows.ts'
 import { nameIn } from '../../stores/sqlite-rows.ts'
 import type { Finding } from '../backend.ts'
 import { durationText, megabytes } from '../format.ts'
@@ -72,17 +72,18 @@ const SAMPLE_ROWS = 20
 const SAMPLE_SCAN = 200
 
 interface Sample {
-  readonly rows: readonly Row[]
+  readonly rows: ListedRows['rows']
   readonly isAll: boolean
 }
 
 async function sampleOf(member: Database): Promise<Sample> {
-  const rows: Row[] = []
+  let rows: Sample['rows'] = []
   let isAll = false
   try {
     for await (const page of pagesOf(member.rows, { scanLimit: SAMPLE_SCAN }, SAMPLE_ROWS)) {
       isAll = page.next === undefined
-      if (rows.push(...page.rows.filter(isOwn)) >= SAMPLE_ROWS) break
+      rows = rows.concat(page.rows)
+      if (rows.length >= SAMPLE_ROWS) break
     }
   } catch {
     // Why a member does not answer has been said.
@@ -97,8 +98,13 @@ function lackOfRows({ rows, isAll }: Sample, all: readonly Sample[]): readonly F
   return [{ check: 'rows', severity: 'warning', found: 'it has no records, and others have', remedy: IF_EMPTY }]
 }
 
+export const SHORT_PREFIX = 'its prefix is the beginning of another one, which has records'
+export const WHOLE_PREFIX =
+  'Give ?prefix= as a whole: the keyPrefix of the applications’ client, and then the prefix of their store.'
+
 function foreignRows({ rows }: Sample): readonly Finding[] {
-  if (rows.every(isRegister)) return []
+  if (rows.filter(isOwn).every(isRegister))
+    return rows.every(isOwn) ? [] : [{ check: 'rows', severity: 'warning', found: SHORT_PREFIX, remedy: WHOLE_PREFIX }]
   return [
     {
       check: 'rows',

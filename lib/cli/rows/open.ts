@@ -7,7 +7,7 @@ import type { Rows } from '../../stores/rows/rows.ts'
 import type { Backend, CreatedTable } from '../backend.ts'
 import { UsageError } from '../host.ts'
 import { rowsBackend } from './backend.ts'
-import { diagnose, IF_EMPTY } from './doctor.ts'
+import { diagnose, IF_EMPTY, SHORT_PREFIX, WHOLE_PREFIX } from './doctor.ts'
 import { isOwn, pagesOf } from './pages.ts'
 import { createPostgresTable, hasPostgresTable, postgresMigration } from './postgres.ts'
 
@@ -47,6 +47,7 @@ function warningOfDoubt(): (key: string) => void {
 /** An empty member and one that is behind would outvote those who have a record. So who has not shown that it has rows stays away. */
 async function votersOf(members: readonly Database[]): Promise<readonly Rows[]> {
   const answers = await Promise.allSettled(members.map(hasRows))
+  for (const answer of answers) if (answer.status === 'rejected' && answer.reason instanceof UsageError) throw answer.reason
   const inUse = answers.map((answer) => (answer.status === 'fulfilled' ? answer.value : undefined))
   if (inUse.includes(true) && inUse.includes(false))
     throw new UsageError(`Member ${inUse.indexOf(false) + 1} has no records, and others have. ${IF_EMPTY}`)
@@ -82,7 +83,13 @@ async function refuseEmptiedMember(members: readonly Database[]): Promise<void> 
     )
 }
 
-async function hasRows({ rows }: Database): Promise<boolean> {
-  for await (const page of pagesOf(rows)) if (page.rows.some(isOwn)) return true
+/** @throws UsageError if all that it has belongs to a longer prefix */
+async function hasRows({ rows, name }: Database): Promise<boolean> {
+  let hasOthers = false
+  for await (const page of pagesOf(rows)) {
+    if (page.rows.some(isOwn)) return true
+    hasOthers ||= page.rows.length > 0
+  }
+  if (hasOthers) throw new UsageError(`${name}: ${SHORT_PREFIX}. ${WHOLE_PREFIX}`)
   return false
 }
