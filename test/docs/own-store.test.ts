@@ -67,7 +67,8 @@ else {
     await new MysqlRows(single).load('silent')
     const [[own]] = await single.query<RowDataPacket[]>('SELECT CONNECTION_ID() AS id')
     network.silence()
-    const sessions = async () => (await pool.query('SELECT id FROM information_schema.processlist WHERE id = ?', [own?.id]))[0]
+    const sessions = async () =>
+      (await pool.query('SELECT id FROM information_schema.processlist WHERE id = ?', [own?.['id']]))[0]
     expect(await sessions()).toHaveLength(1)
     await expect.poll(sessions, { interval: 1000 }).toEqual([])
   })
