@@ -12,7 +12,7 @@ export interface Backend {
   readonly hasOwnTime?: boolean | undefined
   /** Reads a record without its result, which may be large or damaged. The read is linearizable. */
   read(key: RecordKey): Promise<AlonceRecord | undefined>
-  /** For commands that only look: its reads never write, and warn where they are not linearizable. Left out where reads never write anyway. */
+  /** For commands that only look. Left out where a read never writes. */
   readonly onlooker?: Backend | undefined
   /** What the store does for a command. Its errors name the library's options; these say what an operator can do. */
   explained<T>(work: Promise<T>): Promise<T>

@@ -36,7 +36,7 @@ interface Printed {
   readonly err: string
 }
 
-/** Types a command at a pipe, not at a terminal. `watch` is interrupted after its first look. */
+/** Types a command at a pipe, not at a terminal. */
 async function type(env: CliHost['env'], ...args: readonly string[]): Promise<Printed> {
   const printed = { out: '', err: '' }
   const output = (stream: 'out' | 'err'): CliHost['out'] => ({ isTTY: false, write: (text) => (printed[stream] += text) })
@@ -49,10 +49,7 @@ async function type(env: CliHost['env'], ...args: readonly string[]): Promise<Pr
     label: 'desk pid 1',
     stateFolder: join(folder, 'state'),
     versions: { alonce: '0.0.0', node: process.versions.node },
-    onSignals([first], interrupt) {
-      if (first && args[0] === 'watch') queueMicrotask(() => interrupt(first))
-      return () => undefined
-    },
+    onSignals: () => () => undefined,
   })
   return { status, ...printed }
 }
@@ -708,43 +705,29 @@ describe('doctor finds what is wrong', () => {
     },
   )
 
-  /** A quorum whose first member has missed the last grant of `job`. */
-  async function oneBehind() {
-    const files = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
-    const url = `quorum: ${files.map((file) => `sqlite:${file}`).join(' ')}`
-    const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
-    const fence = async (): Promise<number> => JSON.parse((await type({}, 'get', 'job', '--json', '--store', url)).out).fence
-    await without(files[2], job)
-    const granted = await without(files[0], () => job().then(fence))
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
-    onTestFinished(() => warn.mockRestore())
-    return { files, url, fence, granted, warnings: () => warn.mock.calls.join() }
-  }
-  const LOOKS = [[['get', 'job']], [['ls', '--all']], [['watch', 'job']]]
-  const look = async (words: readonly string[], url: string) => (await type({}, ...words, '--json', '--store', url)).out
-
-  test.each(LOOKS)('O14 %j erases nothing with a member under a wrong name that has rows', async (words) => {
-    const { files, fence, granted } = await oneBehind()
-    const [behind, whole, right] = files
-    const wrong = `quorum: sqlite:${behind} sqlite:${whole} ${STORES.sqlite.url()}`
-    await without(whole, () => type({}, 'run', 'other', '--store', wrong, '--', 'true').then(() => look(words, wrong)))
-    expect(await without(right, fence)).toBe(granted)
-  })
-
-  test.each(LOOKS)('O14 %j shows the newest record where members disagree, says so, and writes nothing', async (words) => {
-    const { files, url, granted, warnings } = await oneBehind()
-    const rows = () =>
-      files.map((file) => {
-        using database = new DatabaseSync(file)
-        return database.prepare('SELECT * FROM alonce').all()
-      })
-    const before = rows()
-    expect(await look(words, url)).toContain(`"fence":${granted},`)
-    expect(warnings()).not.toContain('no majority agrees')
-    expect(await without(files[1], () => look(words, url))).toContain(`"fence":${granted},`)
-    expect(warnings()).toContain('no majority agrees on lock/job')
-    expect(rows()).toEqual(before)
-  })
+  test.each([[['get', 'job']], [['ls', '--all']]])(
+    'O14 %j with an empty member under a wrong name erases nothing',
+    async (look) => {
+      const [behind, whole, right] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [
+        string,
+        string,
+        string,
+      ]
+      const others = `quorum: sqlite:${behind} sqlite:${whole}`
+      const [url, wrong] = [`${others} sqlite:${right}`, `${others} ${STORES.sqlite.url()}`]
+      const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
+      const fence = async () => JSON.parse((await type({}, 'get', 'job', '--json', '--store', url)).out).fence
+      await job()
+      const granted = await without(behind, () => job().then(fence))
+      const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+      onTestFinished(() => warn.mockRestore())
+      const { status } = await without(whole, () => type({}, ...look, '--store', wrong))
+      expect(await without(right, fence)).toBe(granted)
+      expect([status, warn.mock.calls.join()]).toEqual([1, expect.stringContaining('Member 3 has no records')])
+      expect((await type({}, ...look, '--store', wrong)).status).toBe(0)
+      expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
+    },
+  )
 
   test.skipIf(STORES.redis.missing)('O14 a member of Redis under half of its prefix counts as empty', async () => {
     const first = join(folder, `${name()}.db`)
@@ -753,6 +736,44 @@ describe('doctor finds what is wrong', () => {
     const { status } = await job().then(() => without(first, job))
     expect([status, (await type({}, 'fences', 'raise', '--yes', '--store', wrong)).status]).toEqual([0, 2])
     expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
+  })
+
+  test.skipIf(STORES.redis.missing)(
+    'O14 ls writes nothing under half of a prefix, and doctor sees other keys there',
+    async () => {
+      const away = join(folder, `${name()}.db`)
+      const [whole, behind] = [STORES.redis.url(), STORES.redis.url()]
+      const url = (...others: string[]) => `quorum: sqlite:${away} ${others.join(' ')}`
+      for (const third of [`${behind}shop:`, STORES.redis.url()])
+        await without(away, () => type({}, 'run', 'job', '--store', url(`${whole}shop:`, third), '--', 'true'))
+      const { host, searchParams } = new URL(whole)
+      const client = new Redis(`redis://${host}`, { keyPrefix: searchParams.get('prefix') ?? '' })
+      onTestFinished(() => client.disconnect())
+      const real = async () => (await redisRows({ client, prefix: 'shop:' }).load('lock/job')).row
+      const before = await real()
+      await without(away, () => type({}, 'ls', '--all', '--store', url(whole, behind)))
+      expect([before?.body, await real()]).toEqual([expect.any(String), before])
+
+      await client.set('session', '{}')
+      expect(await wrongWith(url(whole, behind))).toMatchObject({ 'member-2.rows': { severity: 'warning' } })
+    },
+  )
+
+  test.for([
+    ['get', 'job'],
+    ['ls', '--all'],
+  ])('O14 %j shows no fence that is granted again', async (look) => {
+    const [alone, other, away] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
+    const url = `quorum: sqlite:${alone} sqlite:${other} sqlite:${away}`
+    const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
+    const fence = async () => Number(/"fence":(\d+)/.exec((await type({}, ...look, '--json', '--store', url)).out)?.[1])
+    await without(away, job)
+    // As if the second grant had reached one member only.
+    const before = readFileSync(other)
+    await without(away, job)
+    writeFileSync(other, before)
+    const shown = await without(away, fence)
+    expect(await without(alone, () => job().then(fence))).toBeGreaterThan(shown)
   })
 
   test.skipIf(STORES.quorum.missing)('O14 with all members under half of their prefix, nothing is raised or made', async () => {

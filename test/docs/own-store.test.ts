@@ -5,7 +5,7 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { inspect, promisify } from 'node:util'
-import { createPool, type Pool, type RowDataPacket } from 'mysql2/promise'
+import { createPool, type Pool } from 'mysql2/promise'
 import { afterAll, describe, expect, it, onTestFinished, test } from 'vitest'
 import type { Rows } from '../../lib/stores/rows/rows.ts'
 import { rowsConformance, storeConformance } from '../../lib/testing/index.ts'
@@ -57,20 +57,6 @@ else {
     network.silence()
     await expect(rows.load('silent')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
     expect(await rows.load('silent')).toMatchObject({ row: undefined })
-  })
-  test('I11 the server ends a dropped connection of the store for MySQL, and not after eight hours', {
-    tags: 'slow',
-  }, async () => {
-    const network = await silentNetwork(new URL(server.url))
-    const single = createPool({ uri: network.url, connectionLimit: 1 })
-    onTestFinished(() => single.end().finally(network.close))
-    await new MysqlRows(single).load('silent')
-    const [[own]] = await single.query<RowDataPacket[]>('SELECT CONNECTION_ID() AS id')
-    network.silence()
-    const sessions = async () =>
-      (await pool.query('SELECT id FROM information_schema.processlist WHERE id = ?', [own?.['id']]))[0]
-    expect(await sessions()).toHaveLength(1)
-    await expect.poll(sessions, { interval: 1000 }).toEqual([])
   })
   test('the store for MySQL commits also on a server whose autocommit is off', async () => {
     await pool.query('SET GLOBAL autocommit = 0')

@@ -74,6 +74,8 @@ const SAMPLE_SCAN = 200
 interface Sample {
   readonly rows: ListedRows['rows']
   readonly isAll: boolean
+  /** Among its keys are some that are no rows. */
+  readonly isShared?: boolean
 }
 
 async function sampleOf(member: Database): Promise<Sample> {
@@ -85,8 +87,9 @@ async function sampleOf(member: Database): Promise<Sample> {
       rows = rows.concat(page.rows)
       if (rows.length >= SAMPLE_ROWS) break
     }
-  } catch {
+  } catch (error) {
     // Why a member does not answer has been said.
+    return { rows, isAll, isShared: member.kind === 'redis' && isAlonceError(error, 'STORE_SCHEMA') }
   }
   return { rows, isAll }
 }
@@ -102,7 +105,9 @@ export const SHORT_PREFIX = 'its prefix is the beginning of another one, which h
 export const WHOLE_PREFIX =
   'Give ?prefix= as a whole: the keyPrefix of the applications’ client, and then the prefix of their store.'
 
-function foreignRows({ rows }: Sample): readonly Finding[] {
+function foreignRows({ rows, isShared }: Sample): readonly Finding[] {
+  if (isShared)
+    return [{ check: 'rows', severity: 'warning', found: 'keys under its prefix are no records', remedy: WHOLE_PREFIX }]
   if (rows.filter(isOwn).every(isRegister))
     return rows.every(isOwn) ? [] : [{ check: 'rows', severity: 'warning', found: SHORT_PREFIX, remedy: WHOLE_PREFIX }]
   return [

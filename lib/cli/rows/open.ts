@@ -1,8 +1,8 @@
-import { emitWarning } from '../../events.ts'
+import { AlonceError } from '../../errors.ts'
 import type { DatabaseAddress } from '../../stores/address.ts'
 import { type Database, openDatabase } from '../../stores/databases.ts'
 import { EMPTIED } from '../../stores/quorum/hear.ts'
-import { QuorumRows, quorumRows } from '../../stores/quorum/store.ts'
+import { quorumRows } from '../../stores/quorum/store.ts'
 import type { Rows } from '../../stores/rows/rows.ts'
 import type { Backend, CreatedTable } from '../backend.ts'
 import { UsageError } from '../host.ts'
@@ -25,32 +25,43 @@ export async function openRows(address: DatabaseAddress): Promise<Backend> {
   const options = { requestTimeoutMs: BOUNDS.requestTimeoutMs, keepMs: address.keepMs }
   return {
     ...backend,
-    onlooker: database.rows instanceof QuorumRows ? backendOn(database.rows.onlooker(warningOfDoubt())) : undefined,
+    onlooker: backendOn(quorumRows(database.members.map(unwrittenIfEmpty), options)),
     async *raiseFences() {
       yield* backendOn(quorumRows(await votersOf(database.members), options)).raiseFences()
     },
   }
 }
 
-/** Tells of the first key only: a member that has been away may differ in all. */
-function warningOfDoubt(): (key: string) => void {
-  let isTold = false
-  return (key) => {
-    if (!isTold)
-      emitWarning(
-        `alonce: no majority agrees on ${key}, and perhaps on other records. You see the latest change, which may not last. If that goes on, run: alonce doctor`,
-      )
-    isTold = true
+/** A reader writes where members disagree. One that is behind, and an empty one under a wrong name, would overwrite the newest record. */
+function unwrittenIfEmpty(member: Database, at: number): Rows {
+  const { rows } = member
+  const list = rows.list?.bind(rows)
+  let isInUse: Promise<boolean> | undefined
+  return {
+    name: rows.name,
+    load: (key) => rows.load(key),
+    async swap(key, version, next) {
+      if (version !== undefined) return rows.swap(key, version, next)
+      isInUse ??= hasRows(member).catch((error) => {
+        isInUse = undefined
+        throw error
+      })
+      if (await isInUse) return rows.swap(key, version, next)
+      throw new AlonceError('CONFIG_INVALID', whyNoVote(at), { maybeApplied: false })
+    },
+    // The row of a longer prefix would be repaired by other members than its own.
+    ...(list && { list: (query) => list(query).then((page) => ({ ...page, rows: page.rows.filter(isOwn) })) }),
   }
 }
+
+const whyNoVote = (at: number): string => `Member ${at + 1} has no records, and others have. ${IF_EMPTY}`
 
 /** An empty member and one that is behind would outvote those who have a record. So who has not shown that it has rows stays away. */
 async function votersOf(members: readonly Database[]): Promise<readonly Rows[]> {
   const answers = await Promise.allSettled(members.map(hasRows))
   for (const answer of answers) if (answer.status === 'rejected' && answer.reason instanceof UsageError) throw answer.reason
   const inUse = answers.map((answer) => (answer.status === 'fulfilled' ? answer.value : undefined))
-  if (inUse.includes(true) && inUse.includes(false))
-    throw new UsageError(`Member ${inUse.indexOf(false) + 1} has no records, and others have. ${IF_EMPTY}`)
+  if (inUse.includes(true) && inUse.includes(false)) throw new UsageError(whyNoVote(inUse.indexOf(false)))
   return members.map(({ rows }, at) => {
     const answer = answers[at]
     if (answer?.status !== 'rejected') return rows

@@ -169,16 +169,10 @@ export class Proposer {
 
   /** What there is, in one round trip. `undefined`: no majority agrees, for a change is under way or was left half done. */
   async read(inDoubt = false, patienceMs: number = PATIENCE_MS, majorityMs = 0): Promise<Seen | undefined> {
-    const { isChosen, ...seen } = await this.glance(inDoubt, patienceMs, majorityMs)
-    return isChosen ? seen : undefined
-  }
-
-  /** The same, but where no majority agrees, the latest value. That is never older than the chosen one, and may never be chosen itself. */
-  async glance(inDoubt: boolean, patienceMs: number, majorityMs = 0): Promise<Seen & { readonly isChosen: boolean }> {
     const asked = this.#acceptors.map((acceptor) => acceptor.read())
     const { answers } = await this.#hear(asked, inDoubt, { patienceMs, majorityMs })
     const agreed = chosen(answers, this.#quorum.majority)
-    return { row: this.#living(agreed ?? lastAccepted(answers)), now: hull(answers), isChosen: agreed !== undefined }
+    return agreed && { row: this.#living(agreed), now: hull(answers) }
   }
 
   /** `since`: our clocks before the caller's first look at the key. @throws AlonceError */
@@ -283,16 +277,13 @@ const distinct = (answers: readonly Answer[]): readonly Answer[] =>
 const votesFor = (one: Register, answers: readonly Answer[]): number =>
   answers.filter(({ register }) => isSame(register, one)).length
 
-const lastAccepted = (answers: readonly Answer[]): Register =>
-  answers.map(({ register }) => register).reduce((a, b) => (b.accepted > a.accepted ? b : a))
-
 /**
  * What was accepted under the largest ballot. Of several such values, the one that may have a majority, as in Lamport's "Fast Paxos" (2006).
  * `undefined`: more than one may, and only the other members can tell.
  */
 function newest(answers: readonly Answer[], { members, majority }: Quorum): Register | undefined {
   const registers = answers.map(({ register }) => register)
-  const last = lastAccepted(answers)
+  const last = registers.reduce((a, b) => (b.accepted > a.accepted ? b : a))
   const unheard = members.length - answers.length
   const [first = last, ...others] = registers.filter(
     (one) => one.accepted === last.accepted && votesFor(one, answers) + unheard >= majority,

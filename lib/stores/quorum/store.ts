@@ -199,28 +199,8 @@ export class QuorumRows implements Rows {
 
   /** A reader that writes voids the owner's round. By a second look, a change is mostly over, or a far member settles the matter. */
   load(key: string): Promise<Seen> {
-    return this.#load(key, async (proposer) => (await proposer.read()) ?? proposer.read(false, this.#patienceMs))
-  }
-
-  get #patienceMs(): number {
-    return Math.max(FAR_MS, SLOWER * this.#slowestMs())
-  }
-
-  /**
-   * The same rows for `alonce ls`, `get` and `watch`. They write nothing, so a wrong member in their list does no harm. For that they are
-   * not linearizable: `onDoubt` is told of each row that may not last.
-   */
-  onlooker(onDoubt: (key: string) => void): Rows {
-    const load = async (key: string): Promise<Seen> => {
-      const proposer = new Proposer(this.#quorum, key)
-      const agreed = await proposer.read()
-      if (agreed) return agreed
-      const { isChosen, ...seen } = await proposer.glance(false, this.#patienceMs)
-      if (!isChosen) onDoubt(key)
-      return seen
-    }
-    const swap = (): Promise<never> => Promise.reject(new TypeError('An onlooker does not write.'))
-    return { name: this.name, load, swap, list: (query) => this.#list(query, load) }
+    const patienceMs = (): number => Math.max(FAR_MS, SLOWER * this.#slowestMs())
+    return this.#load(key, async (proposer) => (await proposer.read()) ?? proposer.read(false, patienceMs()))
   }
 
   async #load(key: string, look: (proposer: Proposer) => Promise<Seen | undefined>): Promise<Seen> {
@@ -255,18 +235,14 @@ export class QuorumRows implements Rows {
     return purged.reduce((sum, one) => sum + (one.status === 'fulfilled' ? one.value : 0), 0)
   }
 
-  list(query: ListRows): Promise<ListedRows> {
-    return this.#list(query, (key) => this.#load(key, (proposer) => proposer.read()))
-  }
-
   /**
    * Member by member. A majority of them has each key, so all turn up while no more than a minority is away. A key is told of where it
    * turns up first, and again if it was written meanwhile or that member's list broke off.
    */
-  async #list({ prefix, from: given, most }: ListRows, load: Rows['load']): Promise<ListedRows> {
+  async list({ prefix, from: given, most }: ListRows): Promise<ListedRows> {
     const { members, majority } = this.#quorum
     // When the list began, the member whose turn it is, those before it that have failed, and its own cursor: `1798000000000,2,0:…`.
-    const from = given ?? `${(await load('')).now.earliest},0:`
+    const from = given ?? `${(await this.load('')).now.earliest},0:`
     const [beganMs = 0, at = 0, ...failed] = from.slice(0, from.indexOf(':')).split(',').map(Number)
     const page = await members[at]?.list?.({ prefix, from: from.slice(from.indexOf(':') + 1) || undefined, most }).catch(nobody)
     const listed = members.slice(0, at).filter((_, index) => !failed.includes(index))
@@ -275,13 +251,15 @@ export class QuorumRows implements Rows {
     const keys = await Promise.all(
       (page?.rows ?? []).map(async ({ key }) => ((await wasInOneOf(listed, key, beganMs)) ? [] : [key])),
     )
-    const seen = await Promise.all(keys.flat().map(async (key) => ({ key, ...(await load(key)) })))
+    const seen = await Promise.all(
+      keys.flat().map(async (key) => ({ key, ...(await this.#load(key, (proposer) => proposer.read())) })),
+    )
     const turn = page?.next === undefined ? at + 1 : at
     return {
       rows: seen.flatMap(({ key, row }) => (row ? [{ key, ...row }] : [])),
       scanned: page?.scanned ?? 0,
       next: turn < members.length ? `${[beganMs, turn, ...failed]}:${page?.next ?? ''}` : undefined,
-      now: (seen[0] ?? page ?? (await load(''))).now,
+      now: (seen[0] ?? page ?? (await this.load(''))).now,
     }
   }
 
