@@ -24,7 +24,9 @@ import {
 } from './transact.ts'
 
 /** What becomes of a value: as of an error, unless it is known that it can't be stored. */
-export type ResultPolicy = ErrorPolicy | 'unstorable'
+export type ResultPolicy = ErrorPolicy | 'unstorable' | 'too-large'
+
+const WHY_UNSTORED = { unstorable: 'RESULT_NOT_SERIALIZABLE', 'too-large': 'RESULT_TOO_LARGE' } as const
 
 /** What a call is to do. */
 export type CallDecision =
@@ -180,7 +182,7 @@ export class Attempt {
     }
     // Otherwise it may yet end as a failure, which waits for its steps.
     if (this.claim.call.plan.onUnstorable === 'hold') this.#checkpoints?.callOff()
-    const result = policy === 'unstorable' ? 'RESULT_NOT_SERIALIZABLE' : await this.#encoded(value)
+    const result = policy === 'unstorable' || policy === 'too-large' ? WHY_UNSTORED[policy] : await this.#encoded(value)
     // Only now: the time that encoding takes is not the store's.
     const timing = this.claim.startTiming()
     const outcome = typeof result === 'string' ? await this.#unstorable(result, timing) : await this.#store(result, timing)

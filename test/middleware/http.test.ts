@@ -130,6 +130,21 @@ test('a stream that fills one buffer again and again is stored as it was sent', 
   expect(await (await handler(post())).text()).toBe('ABC')
 })
 
+test('a stream beyond 64 MiB is not read to its end before the caller gets it, and does not run again', async () => {
+  const [piece, pieces] = [Buffer.alloc(2 ** 20), 100]
+  let made = 0
+  function* film() {
+    for (; made < pieces; made++) yield piece
+  }
+  const buy = vi.fn(async () => new Response(ReadableStream.from(film())))
+  const handler = fetchIdempotency(buy, options())
+  const first = await handler(post())
+  expect(made).toBeLessThan(70)
+  expect((await first.arrayBuffer()).byteLength).toBe(pieces * piece.length)
+  expect(await (await handler(post())).json()).toMatchObject({ code: 'RESULT_TOO_LARGE' })
+  expect(buy).toHaveBeenCalledOnce()
+})
+
 test('a response that is its own clone, as that of @whatwg-node/fetch, keeps its body for the first caller', async () => {
   const response = new Response('paid')
   const read = response.arrayBuffer.bind(response)

@@ -1,5 +1,5 @@
 import { readable } from '../../check.ts'
-import { AlonceError, configInvalid } from '../../errors.ts'
+import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
 import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
@@ -206,8 +206,8 @@ async function judged<A>(
     if (plan.hold && comesOfStep(status, attempt)) return { kept: answer, policy: 'hold' }
     const keeping = await answers.keep(answer)
     return keeping === 'streams' ? { kept: answer, policy: 'unstorable', isStream: true } : { ...keeping, policy: 'store' }
-  } catch {
-    return { kept: answer, policy: 'unstorable' }
+  } catch (error) {
+    return { kept: answer, policy: isAlonceError(error, 'RESULT_TOO_LARGE') ? 'too-large' : 'unstorable' }
   }
 }
 

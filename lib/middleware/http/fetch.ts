@@ -2,6 +2,7 @@ import { isUint8Array } from 'node:util/types'
 import { arityOf, checkOnce, readable } from '../../check.ts'
 import { AlonceError } from '../../errors.ts'
 import { emitWarning } from '../../events.ts'
+import { MAX_PLAIN_BYTES } from '../../idempotency/result-encoding.ts'
 import { leasesAround } from '../../lease/around.ts'
 import { findContext, refuseDurable } from '../../lease/invocation.ts'
 import { type Answers, exchange, REPLAYED } from './exchange.ts'
@@ -122,18 +123,28 @@ const wasRead = (): AlonceError =>
 /** A clone and its original live as long as the original's body: some versions of Node cancel that when either is collected. */
 const clones = /* @__PURE__ */ new WeakMap<object, object>()
 
-/** Of a clone: somebody else reads the original. */
+/** Of a clone: somebody else reads the original. @throws AlonceError `RESULT_TOO_LARGE` before a response can fill the memory */
 async function bodyOf(original: Request | Response): Promise<Uint8Array> {
   const clone = original.clone()
   // Bun before 1.4 would never collect them.
   if (original.body && !process.versions['bun']) clones.set(original.body, [clone, original])
   // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
-  if (original.url || clone === original || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
+  if ('method' in original || clone === original || !clone.body?.[Symbol.asyncIterator])
+    return Buffer.from(await clone.arrayBuffer())
   // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.
   const chunks: Uint8Array[] = []
-  // Nothing may throw in the loop: that would cancel the clone, which waits for its twin.
-  for await (const chunk of clone.body) chunks.push(typeof chunk === 'string' || isUint8Array(chunk) ? Buffer.from(chunk) : chunk)
-  return Buffer.concat(chunks)
+  const reading = clone.body[Symbol.asyncIterator]()
+  for (let bytes = 0; bytes <= MAX_PLAIN_BYTES; bytes += chunks.at(-1)?.length ?? 0) {
+    const { done, value } = await reading.next()
+    if (done) return Buffer.concat(chunks)
+    chunks.push(typeof value === 'string' || isUint8Array(value) ? Buffer.from(value) : value)
+  }
+  // Not awaited: a clone waits for its twin.
+  reading.return?.().catch(() => undefined)
+  throw new AlonceError(
+    'RESULT_TOO_LARGE',
+    `The response has more than ${MAX_PLAIN_BYTES} bytes. Answer with a link to the data.`,
+  )
 }
 
 /** The shape of Lambda's answers, so that one record serves both. */
