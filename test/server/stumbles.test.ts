@@ -165,3 +165,15 @@ test('status and doctor name a follower that refuses the clients’ secret: when
   for (const ended of await Promise.all(asked))
     expect(ended).toMatchObject({ status: 1, out: expect.stringContaining(`${b.address} demands a secret`) })
 })
+
+test('a backup does not take - for the name of a file, whoever redirects its output', async () => {
+  const refused = { status: 2, err: expect.stringContaining('standard output') }
+  expect(await alonce(['backup', '-', '--store', `raft://${await newAddress()}`])).toMatchObject(refused)
+})
+
+test.each(['--store', '--table', '--namespace'])('serve refuses %s, and does not keep the records elsewhere', async (option) => {
+  const data = newFolder()
+  // With a wrong address, so that it ends in any case.
+  const { status, err } = await alonce(['serve', '--data', data, '--listen', 'x:y', option, 'records'])
+  expect([status, err, readdirSync(data)]).toEqual([2, expect.stringContaining(`${option} is not for this command`), []])
+})

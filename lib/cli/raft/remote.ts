@@ -37,6 +37,7 @@ export async function status(session: Session): Promise<number> {
 
 /** `alonce backup`: an older file of this name is replaced only by a whole backup that is on the disk. */
 export async function backup(session: Session, file: string): Promise<number> {
+  if (file === '-') throw new UsageError('A backup is checked, so it can’t go to standard output. Name a file.')
   if ((await lstat(file).catch(() => undefined))?.isFile() === false)
     throw new UsageError(`${file} is no plain file, and a backup would take its place. Name the file itself.`)
   const { endpoint, status: found } = await bestOf(endpointsAt(session.serverAddress()))

@@ -7,7 +7,7 @@ import { recoverFolder } from '../../server/recover.ts'
 import { type Restored, restoreBackup } from '../../server/restore.ts'
 import { type RunningServer, startServer } from '../../server/server.ts'
 import { durationText } from '../format.ts'
-import { STATUS, STOP_SIGNALS } from '../host.ts'
+import { STATUS, STOP_SIGNALS, UsageError } from '../host.ts'
 import type { Session } from '../session.ts'
 import { fileError } from './remote.ts'
 
@@ -15,7 +15,9 @@ type Text = 'data' | 'name' | 'listen' | 'address' | 'members' | 'join' | 'tlsCe
 export type ServeOptions = { readonly [name in Text]?: string } & { readonly insecure?: boolean }
 
 /** Each flag has its variable. Secrets have no flags: everybody on the machine can read a command line. */
-function settingsOf({ host: { env } }: Session, options: ServeOptions): ServerSettings {
+function settingsOf({ host: { env }, options: common }: Session, options: ServeOptions): ServerSettings {
+  const stray = (['store', 'table', 'namespace', 'region', 'endpoint'] as const).find((name) => common[name] !== undefined)
+  if (stray) throw new UsageError(`--${stray} is not for this command: a server keeps its own records, in the folder of --data.`)
   const given = (name: Text): string | undefined => options[name] ?? env[`ALONCE_${name.replace(/[A-Z]/g, '_$&').toUpperCase()}`]
   const [cert, key, ca, timeout] = (['tlsCert', 'tlsKey', 'tlsCa', 'electionTimeoutMs'] as const).map(given)
   return serverSettings({
