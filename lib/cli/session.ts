@@ -28,6 +28,8 @@ export interface TableOptions {
   readonly endpoint: string | undefined
 }
 
+export const TABLE_OPTIONS = ['table', 'namespace', 'region', 'endpoint'] as const
+
 /** One run of a command: opens the store, and prints the output. */
 export class Session {
   readonly host: CliHost
@@ -141,6 +143,7 @@ export class Session {
 
   /** The server that a command is for: by default the one that `alonce serve` starts in this environment. */
   serverAddress(): RaftAddress {
+    this.refuseOptions(TABLE_OPTIONS, 'name the server with --store raft://host:7420')
     const { ALONCE_ADDRESS, ALONCE_MEMBERS, ALONCE_LISTEN, ALONCE_SECRET, ALONCE_TLS_CA } = this.host.env
     const own = ALONCE_ADDRESS || ALONCE_MEMBERS || ALONCE_LISTEN || '127.0.0.1'
     const address = addressOf(this.#url ?? `${ALONCE_TLS_CA ? 'rafts' : 'raft'}://${own}`)
@@ -149,6 +152,12 @@ export class Session {
       return { ...address, secret, caFile }
     }
     throw new UsageError(`This command is for alonce serve, not for ${address.name}. Name the server: --store raft://host:7420`)
+  }
+
+  /** All commands share these options. One that ignored them would work on another store than it was told to. */
+  refuseOptions(options: readonly (keyof CommonOptions)[], remedy: string): void {
+    const stray = options.find((name) => this.options[name] !== undefined)
+    if (stray) throw new UsageError(`--${stray} is not for this command: ${remedy}.`)
   }
 
   tableOptions(): TableOptions {

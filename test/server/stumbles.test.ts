@@ -177,3 +177,9 @@ test.each(['--store', '--table', '--namespace'])('serve refuses %s, and does not
   const { status, err } = await alonce(['serve', '--data', data, '--listen', 'x:y', option, 'records'])
   expect([status, err, readdirSync(data)]).toEqual([2, expect.stringContaining(`${option} is not for this command`), []])
 })
+
+test.each(['--endpoint', '--table'])('backup refuses %s, and does not save another server', async (option) => {
+  const [{ address }, folder] = [await embedded(), newFolder()]
+  const { status, err } = await alonce(['backup', join(folder, 'latest'), option, 'other'], { ALONCE_ADDRESS: address })
+  expect([status, err, readdirSync(folder)]).toEqual([2, expect.stringContaining(`${option} is not for this command`), []])
+})

@@ -95,7 +95,7 @@ test.runIf(process.platform === 'linux')('a recovery without room leaves no part
 test.runIf(process.platform === 'linux')('a server whose standard output is on a full disk serves all the same', async () => {
   const full = preloading(`import { closeSync, openSync } from 'node:fs'; closeSync(1); openSync('/dev/full', 'w')`)
   const { address } = await serving().then(async (first) => killed(first.running).then(() => first))
-  const running = await started(['--region', 'x', 'serve', '--data', newFolder(), '--listen', address], full)
+  const running = await started(['--no-color', 'serve', '--data', newFolder(), '--listen', address], full)
   await pay(patientStore(address), 'first')
   running.signal('SIGTERM')
   expect(await running.ended()).toMatchObject({ status: 0, err: expect.stringContaining('ENOSPC') })

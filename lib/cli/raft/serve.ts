@@ -7,17 +7,17 @@ import { recoverFolder } from '../../server/recover.ts'
 import { type Restored, restoreBackup } from '../../server/restore.ts'
 import { type RunningServer, startServer } from '../../server/server.ts'
 import { durationText } from '../format.ts'
-import { STATUS, STOP_SIGNALS, UsageError } from '../host.ts'
-import type { Session } from '../session.ts'
+import { STATUS, STOP_SIGNALS } from '../host.ts'
+import { type Session, TABLE_OPTIONS } from '../session.ts'
 import { fileError } from './remote.ts'
 
 type Text = 'data' | 'name' | 'listen' | 'address' | 'members' | 'join' | 'tlsCert' | 'tlsKey' | 'tlsCa' | 'electionTimeoutMs'
 export type ServeOptions = { readonly [name in Text]?: string } & { readonly insecure?: boolean }
 
 /** Each flag has its variable. Secrets have no flags: everybody on the machine can read a command line. */
-function settingsOf({ host: { env }, options: common }: Session, options: ServeOptions): ServerSettings {
-  const stray = (['store', 'table', 'namespace', 'region', 'endpoint'] as const).find((name) => common[name] !== undefined)
-  if (stray) throw new UsageError(`--${stray} is not for this command: a server keeps its own records, in the folder of --data.`)
+function settingsOf(session: Session, options: ServeOptions): ServerSettings {
+  session.refuseOptions(['store', ...TABLE_OPTIONS], 'a server keeps its own records, in the folder of --data')
+  const { env } = session.host
   const given = (name: Text): string | undefined => options[name] ?? env[`ALONCE_${name.replace(/[A-Z]/g, '_$&').toUpperCase()}`]
   const [cert, key, ca, timeout] = (['tlsCert', 'tlsKey', 'tlsCa', 'electionTimeoutMs'] as const).map(given)
   return serverSettings({
