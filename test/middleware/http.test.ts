@@ -145,6 +145,29 @@ test('a stream beyond 64 MiB is not read to its end before the caller gets it, a
   expect(buy).toHaveBeenCalledOnce()
 })
 
+test('a stream that breaks off beyond 64 MiB can be cancelled: SvelteKit does not catch that', async () => {
+  function* film() {
+    yield new Uint8Array(2 ** 26 + 1)
+    throw new Error('gone')
+  }
+  const first = await fetchIdempotency(async () => new Response(ReadableStream.from(film())), options())(post())
+  await expect(first.body?.cancel()).resolves.toBeUndefined()
+})
+
+test.each([
+  [9000, 1, 200],
+  [20_000, 1, 413],
+  [20_000, 1000, 200],
+])('a request in %i chunks of %i bytes gets %i: Node 22 hands out many in quadratic time', async (chunks, bytes, status) => {
+  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+  onTestFinished(() => warn.mockRestore())
+  const body = ReadableStream.from(Array.from({ length: chunks }, () => Buffer.alloc(bytes, 'x')))
+  const echo = vi.fn(async (request: Request) => Response.json((await request.text()).length))
+  const answer = await fetchIdempotency(echo, options())(new Request(post(), { body, duplex: 'half' } as RequestInit))
+  expect([answer.status, echo.mock.calls.length]).toEqual([status, status === 200 ? 1 : 0])
+  if (status === 200) expect(await answer.json()).toBe(chunks * bytes)
+})
+
 test('a response that is its own clone, as that of @whatwg-node/fetch, keeps its body for the first caller', async () => {
   const response = new Response('paid')
   const read = response.arrayBuffer.bind(response)

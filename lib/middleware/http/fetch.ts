@@ -93,7 +93,7 @@ async function requestOf(request: Request): Promise<HttpRequest> {
     method: request.method.toUpperCase(),
     path,
     query: parsedQuery(target.slice(path.length)),
-    body: request.body ? await bodyOf(request) : Buffer.alloc(0),
+    body: request.body ? await bodyOf(request, requestLimit) : Buffer.alloc(0),
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]
@@ -123,28 +123,40 @@ const wasRead = (): AlonceError =>
 /** A clone and its original live as long as the original's body: some versions of Node cancel that when either is collected. */
 const clones = /* @__PURE__ */ new WeakMap<object, object>()
 
-/** Of a clone: somebody else reads the original. @throws AlonceError `RESULT_TOO_LARGE` before a response can fill the memory */
-async function bodyOf(original: Request | Response): Promise<Uint8Array> {
+/** The error with which the reading of a body stops, once there is too much of it. */
+type Limit = (bytes: number, chunks: number) => Error | undefined
+
+/** The original keeps every chunk, and Node before 24.20 hands them out in quadratic time: anybody could block it for minutes. */
+const requestLimit: Limit = (bytes, chunks) =>
+  chunks > 10_000 + bytes / 1024 ? Object.assign(new Error('its body has too many chunks'), { status: 413 }) : undefined
+
+const responseLimit: Limit = (bytes) =>
+  bytes > MAX_PLAIN_BYTES
+    ? new AlonceError('RESULT_TOO_LARGE', `The response has more than ${MAX_PLAIN_BYTES} bytes. Answer with a link to the data.`)
+    : undefined
+
+/** Of a clone: somebody else reads the original. */
+async function bodyOf(original: Request | Response, limit: Limit): Promise<Uint8Array> {
   const clone = original.clone()
   // Bun before 1.4 would never collect them.
   if (original.body && !process.versions['bun']) clones.set(original.body, [clone, original])
   // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
-  if ('method' in original || clone === original || !clone.body?.[Symbol.asyncIterator])
-    return Buffer.from(await clone.arrayBuffer())
+  if (clone === original || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
   // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.
   const chunks: Uint8Array[] = []
   const reading = clone.body[Symbol.asyncIterator]()
-  for (let bytes = 0; bytes <= MAX_PLAIN_BYTES; bytes += chunks.at(-1)?.length ?? 0) {
+  let bytes = 0
+  let excess: Error | undefined
+  while (!excess) {
     const { done, value } = await reading.next()
     if (done) return Buffer.concat(chunks)
     chunks.push(typeof value === 'string' || isUint8Array(value) ? Buffer.from(value) : value)
+    bytes += chunks.at(-1)?.byteLength ?? 0
+    excess = limit(bytes, chunks.length)
   }
   // Not awaited: a clone waits for its twin.
   reading.return?.().catch(() => undefined)
-  throw new AlonceError(
-    'RESULT_TOO_LARGE',
-    `The response has more than ${MAX_PLAIN_BYTES} bytes. Answer with a link to the data.`,
-  )
+  throw excess
 }
 
 /** The shape of Lambda's answers, so that one record serves both. */
@@ -190,7 +202,7 @@ async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ r
     return 'streams'
   }
   const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name.toLowerCase())))
-  const bytes = await bodyOf(answer)
+  const bytes = await bodyOf(answer, responseLimit)
   if (answer.url && isUnpacked(bytes, headers)) for (const name of ['content-encoding', 'content-length']) delete headers[name]
   return { kept: { statusCode: statusOf(answer), headers, ...encoded(bytes) } }
 }
