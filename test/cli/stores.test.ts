@@ -739,7 +739,7 @@ describe('doctor finds what is wrong', () => {
   })
 
   test.skipIf(STORES.redis.missing)(
-    'O14 ls writes nothing under half of a prefix, and doctor sees other keys there',
+    'O14 ls and fences raise leave the rows of a longer prefix alone, and doctor sees other keys',
     async () => {
       const away = join(folder, `${name()}.db`)
       const [whole, behind] = [STORES.redis.url(), STORES.redis.url()]
@@ -753,6 +753,12 @@ describe('doctor finds what is wrong', () => {
       const before = await real()
       await without(away, () => type({}, 'ls', '--all', '--store', url(whole, behind)))
       expect([before?.body, await real()]).toEqual([expect.any(String), before])
+      for (const words of [
+        ['run', 'own', '--', 'true'],
+        ['fences', 'raise', '--yes'],
+      ])
+        expect((await without(away, () => type({ ALONCE_URL: url(whole, behind) }, ...words))).status).toBe(0)
+      expect(await real()).toEqual(before)
 
       await client.set('session', '{}')
       expect(await wrongWith(url(whole, behind))).toMatchObject({ 'member-2.rows': { severity: 'warning' } })

@@ -34,12 +34,10 @@ export async function openRows(address: DatabaseAddress): Promise<Backend> {
 
 /** A reader writes where members disagree. One that is behind, and an empty one under a wrong name, would overwrite the newest record. */
 function unwrittenIfEmpty(member: Database, at: number): Rows {
-  const { rows } = member
-  const list = rows.list?.bind(rows)
+  const rows = ownRows(member.rows)
   let isInUse: Promise<boolean> | undefined
   return {
-    name: rows.name,
-    load: (key) => rows.load(key),
+    ...rows,
     async swap(key, version, next) {
       if (version !== undefined) return rows.swap(key, version, next)
       isInUse ??= hasRows(member).catch((error) => {
@@ -49,7 +47,21 @@ function unwrittenIfEmpty(member: Database, at: number): Rows {
       if (await isInUse) return rows.swap(key, version, next)
       throw new AlonceError('CONFIG_INVALID', whyNoVote(at), { maybeApplied: false })
     },
-    // The row of a longer prefix would be repaired by other members than its own.
+  }
+}
+
+/** The row of a longer prefix would be repaired by other members than its own. */
+function ownRows(rows: Rows): Rows {
+  const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue } = rows
+  const list = rows.list?.bind(rows)
+  return {
+    name,
+    maxBodyBytes,
+    maxResultBytes,
+    isSynchronous,
+    queue,
+    load: (key) => rows.load(key),
+    swap: (key, version, next) => rows.swap(key, version, next),
     ...(list && { list: (query) => list(query).then((page) => ({ ...page, rows: page.rows.filter(isOwn) })) }),
   }
 }
@@ -64,7 +76,7 @@ async function votersOf(members: readonly Database[]): Promise<readonly Rows[]> 
   if (inUse.includes(true) && inUse.includes(false)) throw new UsageError(whyNoVote(inUse.indexOf(false)))
   return members.map(({ rows }, at) => {
     const answer = answers[at]
-    if (answer?.status !== 'rejected') return rows
+    if (answer?.status !== 'rejected') return ownRows(rows)
     const fail = (): Promise<never> => Promise.reject(answer.reason)
     return { name: rows.name, load: fail, swap: fail }
   })
