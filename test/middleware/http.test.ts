@@ -130,19 +130,24 @@ test('a stream that fills one buffer again and again is stored as it was sent', 
   expect(await (await handler(post())).text()).toBe('ABC')
 })
 
-test('a stream beyond 64 MiB is not read to its end before the caller gets it, and does not run again', async () => {
-  const [piece, pieces] = [Buffer.alloc(2 ** 20), 100]
-  let made = 0
-  function* film() {
-    for (; made < pieces; made++) yield piece
+test('a stream beyond 64 MiB ends within the operation, is not encoded, which takes eight times its memory, and runs once', async () => {
+  const [piece, pieces] = [Buffer.alloc(2 ** 20), 70]
+  const [ship, encode] = [vi.fn(() => 'shipped'), vi.fn(() => new Uint8Array())]
+  async function* film() {
+    yield* Array(pieces).fill(piece)
+    await currentOperation().checkpoint('ship', ship)
   }
-  const buy = vi.fn(async () => new Response(ReadableStream.from(film())))
-  const handler = fetchIdempotency(buy, options())
+  const codec = {
+    id: 'watched',
+    encode: (value: unknown) => (value === 'shipped' ? piece.subarray(0, 1) : encode()),
+    decode: String,
+  }
+  const handler = fetchIdempotency(async () => new Response(ReadableStream.from(film())), { ...options(), codec })
   const first = await handler(post())
-  expect(made).toBeLessThan(70)
+  expect([ship.mock.calls.length, encode.mock.calls.length]).toEqual([1, 0])
   expect((await first.arrayBuffer()).byteLength).toBe(pieces * piece.length)
   expect(await (await handler(post())).json()).toMatchObject({ code: 'RESULT_TOO_LARGE' })
-  expect(buy).toHaveBeenCalledOnce()
+  expect(ship).toHaveBeenCalledOnce()
 })
 
 test('a stream that breaks off beyond 64 MiB can be cancelled: SvelteKit does not catch that', async () => {

@@ -159,7 +159,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
-  return (policy === 'unstorable' || policy === 'too-large') && answers.unkept ? answers.unkept(answer) : answer
+  return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */

@@ -93,7 +93,7 @@ async function requestOf(request: Request): Promise<HttpRequest> {
     method: request.method.toUpperCase(),
     path,
     query: parsedQuery(target.slice(path.length)),
-    body: request.body ? await bodyOf(request, requestLimit) : Buffer.alloc(0),
+    body: request.body ? await requestBody(request) : Buffer.alloc(0),
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]
@@ -123,40 +123,50 @@ const wasRead = (): AlonceError =>
 /** A clone and its original live as long as the original's body: some versions of Node cancel that when either is collected. */
 const clones = /* @__PURE__ */ new WeakMap<object, object>()
 
-/** The error with which the reading of a body stops, once there is too much of it. */
-type Limit = (bytes: number, chunks: number) => Error | undefined
-
-/** The original keeps every chunk, and Node before 24.20 hands them out in quadratic time: anybody could block it for minutes. */
-const requestLimit: Limit = (bytes, chunks) =>
-  chunks > 10_000 + bytes / 1024 ? Object.assign(new Error('its body has too many chunks'), { status: 413 }) : undefined
-
-const responseLimit: Limit = (bytes) =>
-  bytes > MAX_PLAIN_BYTES
-    ? new AlonceError('RESULT_TOO_LARGE', `The response has more than ${MAX_PLAIN_BYTES} bytes. Answer with a link to the data.`)
-    : undefined
-
 /** Of a clone: somebody else reads the original. */
-async function bodyOf(original: Request | Response, limit: Limit): Promise<Uint8Array> {
+async function* chunksOf(original: Request | Response): AsyncGenerator<Uint8Array> {
   const clone = original.clone()
   // Bun before 1.4 would never collect them.
   if (original.body && !process.versions['bun']) clones.set(original.body, [clone, original])
-  // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
-  if (clone === original || !clone.body?.[Symbol.asyncIterator]) return Buffer.from(await clone.arrayBuffer())
-  // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.
-  const chunks: Uint8Array[] = []
+  if (clone === original || !clone.body?.[Symbol.asyncIterator]) return yield Buffer.from(await clone.arrayBuffer())
   const reading = clone.body[Symbol.asyncIterator]()
-  let bytes = 0
-  let excess: Error | undefined
-  while (!excess) {
-    const { done, value } = await reading.next()
-    if (done) return Buffer.concat(chunks)
-    chunks.push(typeof value === 'string' || isUint8Array(value) ? Buffer.from(value) : value)
-    bytes += chunks.at(-1)?.byteLength ?? 0
-    excess = limit(bytes, chunks.length)
+  try {
+    // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.
+    for (let next = await reading.next(); !next.done; next = await reading.next())
+      yield typeof next.value === 'string' || isUint8Array(next.value) ? Buffer.from(next.value) : next.value
+  } finally {
+    // Not awaited: a clone waits for its twin.
+    reading.return?.().catch(() => undefined)
   }
-  // Not awaited: a clone waits for its twin.
-  reading.return?.().catch(() => undefined)
-  throw excess
+}
+
+async function requestBody(request: Request): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = []
+  let bytes = 0
+  for await (const chunk of chunksOf(request)) {
+    bytes += chunk.byteLength
+    // The original keeps every chunk, and Node before 24.20 hands them out in quadratic time: anybody could block it for minutes.
+    if (chunks.push(chunk) > 10_000 + bytes / 1024)
+      throw Object.assign(new Error('its body has too many chunks'), { status: 413 })
+  }
+  // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
+  return Buffer.concat(chunks)
+}
+
+/** @throws AlonceError `RESULT_TOO_LARGE`, but only at its end: the work may go on in there, and hold a connection */
+async function responseBody(response: Response): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = []
+  let bytes = 0
+  for await (const chunk of chunksOf(response)) {
+    bytes += chunk?.byteLength ?? 0
+    if (bytes <= MAX_PLAIN_BYTES) chunks.push(chunk)
+    else chunks.length = 0
+  }
+  if (bytes <= MAX_PLAIN_BYTES) return Buffer.concat(chunks)
+  throw new AlonceError(
+    'RESULT_TOO_LARGE',
+    `The response has more than ${MAX_PLAIN_BYTES} bytes. Answer with a link to the data.`,
+  )
 }
 
 /** The shape of Lambda's answers, so that one record serves both. */
@@ -202,7 +212,7 @@ async function keep(answer: Response, omitted: ReadonlySet<string>): Promise<{ r
     return 'streams'
   }
   const headers = Object.fromEntries([...answer.headers].filter(([name]) => !omitted.has(name.toLowerCase())))
-  const bytes = await bodyOf(answer, responseLimit)
+  const bytes = await responseBody(answer)
   if (answer.url && isUnpacked(bytes, headers)) for (const name of ['content-encoding', 'content-length']) delete headers[name]
   return { kept: { statusCode: statusOf(answer), headers, ...encoded(bytes) } }
 }
