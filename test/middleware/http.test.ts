@@ -1,4 +1,5 @@
 import { AsyncResource } from 'node:async_hooks'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -171,6 +172,29 @@ test.each([
   const answer = await fetchIdempotency(echo, options())(new Request(post(), { body, duplex: 'half' } as RequestInit))
   expect([answer.status, echo.mock.calls.length]).toEqual([status, status === 200 ? 1 : 0])
   if (status === 200) expect(await answer.json()).toBe(chunks * bytes)
+})
+
+test('the fingerprint of a request gets its body in a buffer of its own: Node’s pool has the amounts of others', async () => {
+  const fingerprint = (_: Request, body: Uint8Array) => new DataView(body.buffer).getUint8(0)
+  const pay = fetchIdempotency(() => new Response('paid'), { ...options(), fingerprint })
+  const statuses: number[] = []
+  for (const cents of [1, 1, 2]) statuses.push((await pay(new Request(post(), { body: Uint8Array.of(cents) }))).status)
+  expect(statuses).toEqual([200, 200, 422])
+})
+
+test.each([
+  ['is stored', 8, 201],
+  ['is too large to store', 600, 500],
+])('a response in many chunks that %s reaches its first caller in one: Node 22 would be blocked', async (_, size, repeated) => {
+  const rows = Array.from({ length: 12_000 }, () => randomBytes(size))
+  const init = { status: 201, headers: { 'set-cookie': 'seen=1' } }
+  const report = fetchIdempotency(() => new Response(ReadableStream.from(rows), init), options())
+  const first = await report(post())
+  const chunks: Uint8Array[] = []
+  for await (const chunk of first.body ?? []) chunks.push(chunk)
+  expect([first.status, first.headers.get('set-cookie'), chunks.length]).toEqual([201, 'seen=1', 1])
+  expect(Buffer.concat(chunks).equals(Buffer.concat(rows))).toBe(true)
+  expect((await report(post())).status).toBe(repeated)
 })
 
 test('a response that is its own clone, as that of @whatwg-node/fetch, keeps its body for the first caller', async () => {

@@ -140,17 +140,19 @@ async function* chunksOf(original: Request | Response): AsyncGenerator<Uint8Arra
   }
 }
 
+/** The original of a clone keeps every chunk, and Node before 24.20 hands out more in quadratic time: it is blocked for minutes. */
+const MANY_CHUNKS = 10_000
+
 async function requestBody(request: Request): Promise<Uint8Array> {
   const chunks: Uint8Array[] = []
   let bytes = 0
   for await (const chunk of chunksOf(request)) {
     bytes += chunk.byteLength
-    // The original keeps every chunk, and Node before 24.20 hands them out in quadratic time: anybody could block it for minutes.
-    if (chunks.push(chunk) > 10_000 + bytes / 1024)
+    if (chunks.push(chunk) > MANY_CHUNKS + bytes / 1024)
       throw Object.assign(new Error('its body has too many chunks'), { status: 413 })
   }
-  // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers.
-  return Buffer.concat(chunks)
+  // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers, and `buffer` Node's pool.
+  return Buffer.from(new Uint8Array(Buffer.concat(chunks)).buffer)
 }
 
 /** @throws AlonceError `RESULT_TOO_LARGE`, but only at its end: the work may go on in there, and hold a connection */
@@ -162,6 +164,8 @@ async function responseBody(response: Response): Promise<Uint8Array> {
     if (bytes <= MAX_PLAIN_BYTES) chunks.push(chunk)
     else chunks.length = 0
   }
+  // Its caller then gets one that is made anew.
+  if (chunks.length > MANY_CHUNKS) response.body?.cancel().catch(() => undefined)
   if (bytes <= MAX_PLAIN_BYTES) return Buffer.concat(chunks)
   throw new AlonceError(
     'RESULT_TOO_LARGE',
