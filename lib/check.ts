@@ -193,7 +193,7 @@ export const isKnownBy = (arg: unknown, method: string): boolean => hasMethod(ar
 
 /**
  * What calls back is at work after it has returned, and a duplicate's callback would never be called. Found at the first call, before
- * anything runs: by a function as the last argument, or by its absence, because Lambda on Node 24 calls a handler with two. An async function
+ * anything runs: by a function as the last argument, or by its absence, because Lambda calls a handler with two. An async function
  * may take a function, but not Lambda's callback: a failure that it reports there would count as done.
  */
 export function refuseCallback(fn: { readonly length: number }, args: readonly unknown[]): void {

@@ -59,7 +59,7 @@ const common = {
   packages: 'external',
   format: 'esm',
   platform: 'node',
-  target: 'node22',
+  target: 'node26',
   sourcemap: true,
   sourcesContent: false,
 } as const

@@ -21,6 +21,7 @@ export async function bundleCommandLine(outdir: string, plugins: Plugin[] = []):
     external: ['@aws-sdk/*', 'pg', 'postgres', 'ioredis', 'redis'],
     format: 'esm',
     platform: 'node',
+    // So that an older Node gets as far as being told to upgrade.
     target: 'node22',
     logLevel: 'error',
     plugins,

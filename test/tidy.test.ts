@@ -203,7 +203,7 @@ function forbiddenImports(path: string, imports: readonly string[]): string[] {
 /** What is left when each file has gone that imports nothing that is left: circles, and what stands upon them. */
 function circlesIn(sources: readonly Source[]): readonly string[] {
   const left = new Map(sources.map((source) => [source.path, source.imports]))
-  for (let before = 0; before !== left.size; ) {
+  for (let before = 0; before !== left.size;) {
     before = left.size
     for (const [path, imports] of left) if (!imports.some((target) => left.has(target))) left.delete(path)
   }

@@ -40,7 +40,7 @@ export const AS_DEPLOYED = {
   write: false,
   format: 'esm',
   platform: 'node',
-  target: 'node22',
+  target: 'node26',
   external: ['@aws-sdk/*', 'aws-sdk', 'ioredis'],
 } as const satisfies BuildOptions
 

@@ -206,7 +206,7 @@ function variablesOf({ name, taskRoot, concurrency, variables }: Deployment, own
     NODE_COMPILE_CACHE: join(taskRoot, 'compiled'),
     LAMBDA_TASK_ROOT: taskRoot,
     _HANDLER: 'index.handler',
-    AWS_EXECUTION_ENV: 'AWS_Lambda_nodejs24.x',
+    AWS_EXECUTION_ENV: 'AWS_Lambda_nodejs26.x',
     AWS_LAMBDA_FUNCTION_NAME: name,
     AWS_LAMBDA_FUNCTION_VERSION: '$LATEST',
     AWS_LAMBDA_FUNCTION_MEMORY_SIZE: '512',

@@ -19,7 +19,7 @@ export const bundling = (entry: string, folder: string) =>
     bundle: true,
     platform: 'node',
     format: 'esm',
-    target: 'node24',
+    target: 'node26',
     conditions: ['@alonce/source'],
     external: ['@aws-sdk/*'],
     banner: { js: REQUIRE },

@@ -29,7 +29,7 @@ export class ProtectedFunction extends LambdaFunction {
     const { name, table, timeout, leadingKeys, environment, deadLetterQueue } = props
     const { role, logGroup } = new LogRole(scope, `${id}Log`)
     super(scope, id, {
-      runtime: Runtime.NODEJS_24_X,
+      runtime: Runtime.NODEJS_26_X,
       architecture: Architecture.ARM_64,
       code: functionCode(name),
       handler: 'index.handler',

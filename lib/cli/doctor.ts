@@ -3,7 +3,8 @@ import { type Color, columns } from './format.ts'
 import { STATUS, UsageError } from './host.ts'
 import type { Session } from './session.ts'
 
-const MIN_NODE: readonly [number, number] = [22, 13]
+/** Before it, `JSON.parse` can misread a member's name: nodejs/node#63785. */
+const MIN_NODE = '26.12.1'
 const COLORS: { readonly [severity in Severity]: Color } = { ok: 'green', note: 'dim', warning: 'yellow', error: 'red' }
 
 export async function doctor(session: Session): Promise<number> {
@@ -28,9 +29,8 @@ function findingsText(session: Session, findings: readonly Finding[]): string {
 export function nodeFinding(version: string): Finding {
   const check = 'node'
   const found = `Node ${version}`
-  const [major = 0, minor = 0] = version.split('.').map(Number)
-  if (major > MIN_NODE[0] || (major === MIN_NODE[0] && minor >= MIN_NODE[1])) return { check, severity: 'ok', found }
-  return { check, severity: 'error', found, remedy: `Alonce needs Node ${MIN_NODE.join('.')} or later.` }
+  if (version.localeCompare(MIN_NODE, 'en', { numeric: true }) >= 0) return { check, severity: 'ok', found }
+  return { check, severity: 'error', found, remedy: `Alonce needs Node ${MIN_NODE} or later.` }
 }
 
 const plural = (count: number, word: string): string => `${count} ${word}${count === 1 ? '' : 's'}`

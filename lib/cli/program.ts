@@ -23,7 +23,7 @@ export async function alonce(args: readonly string[], host: CliHost): Promise<nu
   // What can't be parsed has to be reported too.
   const json = own.includes('--json')
   const program = programOf(host, json, (command) => async (...given) => {
-    if (!Promise.withResolvers) throw new UsageError(`This is Node ${host.versions.node}. Take 22.13 or later.`)
+    if (!Map.prototype.getOrInsert) throw new UsageError(`This is Node ${host.versions.node}. Take 26 or later.`)
     // The last argument is commander's own command, with all arguments and options.
     const parsed = given.at(-1) as Command
     await using session = new Session(host, parsed.optsWithGlobals())

@@ -89,7 +89,7 @@ async function tryToBegin(
   admitAnew: () => void,
 ): Promise<BeginOutcome> {
   call.plan.signal?.throwIfAborted()
-  for (let refusals = 0, stale = 0; stale < MAX_STALE; ) {
+  for (let refusals = 0, stale = 0; stale < MAX_STALE;) {
     // Not when the call started: a predecessor may have been asked since, or a large payload hashed.
     const sentAt = readClock(call.plan.store.runtime.clock)
     const sent = await send(call, { timing, sentAt, isRefused: refusals > 0, admitAnew })

@@ -17,10 +17,7 @@ export type Reconcile<R = Unchecked> = (crashed: CrashedAttempt) => ReconcileDec
  * - `hold`: it is not known yet. The caller gets `IN_PROGRESS`, and the next call asks again.
  */
 export type ReconcileDecision<R = Unchecked> =
-  | 'retry'
-  | 'hold'
-  | { readonly result: Found<R> | PromiseLike<Found<R>> }
-  | { readonly error: unknown }
+  'retry' | 'hold' | { readonly result: Found<R> | PromiseLike<Found<R>> } | { readonly error: unknown }
 
 /** A function that only throws, as in a test, has no result to go by. */
 type Found<R> = R | ([R] extends [never] ? unknown : Widened<R>)

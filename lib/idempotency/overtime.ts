@@ -27,9 +27,8 @@ export async function inOvertime<R>(store: Store, { kind, bytes, isOver, send }:
   const { clock, timer } = store.runtime
   const pause = (): Promise<void> =>
     new Promise((resolve) => timer.after(ROUND_MS - (Math.floor(clock.monotonic()) % ROUND_MS) + 1, resolve, 'background'))
-  const queue = queues[kind].get(store) ?? { bytes: 0, last: Promise.resolve() }
+  const queue = queues[kind].getOrInsert(store, { bytes: 0, last: Promise.resolve() })
   let reply: R | undefined
-  queues[kind].set(store, queue)
   queue.bytes += bytes + CALL_BYTES
   const hasRoom = queue.bytes <= MAX_BYTES
   while (hasRoom && !reply && !isOver()) {

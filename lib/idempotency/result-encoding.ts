@@ -6,8 +6,7 @@ import type { StoredResult } from '../records/record.ts'
 
 /** What a call gets that need not run: the value again, or the error again. */
 export type Recalled =
-  | { readonly kind: 'replay'; readonly value: unknown }
-  | { readonly kind: 'rethrow'; readonly error: unknown }
+  { readonly kind: 'replay'; readonly value: unknown } | { readonly kind: 'rethrow'; readonly error: unknown }
 
 /** Why an operation that has run has no result to replay. */
 export type UnstorableCode = 'RESULT_TOO_LARGE' | 'RESULT_NOT_SERIALIZABLE'

@@ -20,9 +20,7 @@ const windows = /* @__PURE__ */ new WeakMap<Store, SendWindow>()
 export const isCongested = (store: Store): boolean => windows.has(store)
 
 export function windowOf(store: Store): SendWindow {
-  const window = windows.get(store) ?? new SendWindow(store)
-  windows.set(store, window)
-  return window
+  return windows.getOrInsertComputed(store, () => new SendWindow(store))
 }
 
 /**

@@ -253,7 +253,6 @@ export class LeasedLock implements HeldLock {
     void this[Symbol.asyncDispose]()
   }
 
-  // Last: in Jest on Node 22 both symbols are undefined, and the later method replaces the earlier.
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isDisposed = true
     await this.release()

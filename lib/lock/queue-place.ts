@@ -13,8 +13,7 @@ const PROCESSES = /* @__PURE__ */ new WeakMap<Store, string>()
  */
 export function newOwner(store: Store): string {
   const { random } = store.runtime
-  const process = PROCESSES.get(store) ?? random.id().slice(0, PROCESS_ID_LENGTH)
-  PROCESSES.set(store, process)
+  const process = PROCESSES.getOrInsertComputed(store, () => random.id().slice(0, PROCESS_ID_LENGTH))
   return `${process}.${random.id()}`
 }
 

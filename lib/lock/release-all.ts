@@ -14,10 +14,7 @@ interface Releasable {
  * process see the same locks.
  */
 function heldThrough(store: Store): Set<Releasable> {
-  const all = registered<Set<Releasable>>('alonce.held')
-  const held = all.get(store) ?? new Set()
-  all.set(store, held)
-  return held
+  return registered<Set<Releasable>>('alonce.held').getOrInsertComputed(store, () => new Set())
 }
 
 export const track = (store: Store, lock: Releasable): unknown => heldThrough(store).add(lock)

@@ -3,14 +3,7 @@ import type { RecordKey } from './record.ts'
 
 /** What a key may be made of. `0`, `false` and `''` are values; `undefined`, `null`, `[]` and `{}` are missing parts, at any depth. */
 export type KeyPart =
-  | string
-  | number
-  | boolean
-  | bigint
-  | null
-  | undefined
-  | readonly KeyPart[]
-  | { readonly [name: string]: KeyPart }
+  string | number | boolean | bigint | null | undefined | readonly KeyPart[] | { readonly [name: string]: KeyPart }
 
 export const MAX_CANONICAL_CHARS = 65_536
 const MAX_DEPTH = 32

@@ -21,7 +21,7 @@ const OPTIONS = {
   connectionsCheckingInterval: 5000,
   keepAlive: true,
   keepAliveInitialDelay: 30_000,
-  // Node 26 does not hand over the body of an upgrade, which `#decline` needs. Node before 22.21 does, and ignores this option.
+  // Node does not hand over the body of an upgrade, which `#decline` needs.
   shouldUpgradeCallback: ({ method }: IncomingMessage) => method === 'GET',
 }
 /** Everybody is asked for a certificate. Only members need one (`admit`). */

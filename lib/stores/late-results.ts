@@ -12,10 +12,7 @@ const late = (): WeakMap<Store, Promise<unknown>> => registered('alonce.late')
 
 /** The results that are being sent while their callers wait. Each may yet become a late one. */
 export function awaitedResultsOf(store: Store): Set<Promise<unknown>> {
-  const all = registered<Set<Promise<unknown>>>('alonce.awaited')
-  const results = all.get(store) ?? new Set()
-  all.set(store, results)
-  return results
+  return registered<Set<Promise<unknown>>>('alonce.awaited').getOrInsertComputed(store, () => new Set())
 }
 
 /** Resolves when the results that are being sent on in the background have arrived, or their leases have ended. The same until another is late. */

@@ -22,7 +22,7 @@ export interface SqliteStore extends Store {
 }
 
 /**
- * Records in a file that the processes of one machine share. Needs nothing but Node 22.13, and warns (`ALONCE_SQLITE`) if
+ * Records in a file that the processes of one machine share. Needs nothing but Node, and warns (`ALONCE_SQLITE`) if
  * its SQLite is too old to be shared safely.
  *
  * @example
@@ -60,7 +60,7 @@ function opened(path: string | undefined): SqliteDatabase {
   refuseMounted(path)
   const sqlite = process.getBuiltinModule('node:sqlite')
   if (!sqlite)
-    throw configInvalid('path', `needs node:sqlite, which Node has from 22.13 on. This is Node ${process.versions.node}.`)
+    throw configInvalid('path', 'needs node:sqlite, which this process lacks. Start Node without --no-experimental-sqlite.')
   warnOfLogReset(process.versions['sqlite'])
   try {
     return new sqlite.DatabaseSync(path) as SqliteDatabase

@@ -84,7 +84,8 @@ export interface Capabilities {
 
 export function storeOption(store: Store | undefined): Store {
   // npm only warns of an older Node, which would fail after it has taken a record.
-  if (!Promise.withResolvers) throw configInvalid('store', 'needs Node 22.13 or later, with its own Promise.')
+  if (!Map.prototype.getOrInsert || !Promise.withResolvers)
+    throw configInvalid('store', 'needs Node 26 or later, with its own Map and Promise.')
   if (store && [store.execute, store.read, store.now].every((method) => typeof method === 'function')) return store
   throw configInvalid('store', 'must be a store, such as memoryStore() or dynamodbStore({ … }).')
 }

@@ -11,7 +11,7 @@ export type Schedule = (stage: Stage) => Promise<readonly string[]>
 /** Each fault once in a random order, again and again. */
 export function* shuffled(names: readonly FaultName[], seed: number): Generator<FaultName, never> {
   const random = new SeededRandom(seed, 'order')
-  for (;;) for (const left = [...names]; left.length > 0; ) yield* left.splice(random.below(left.length), 1)
+  for (;;) for (const left = [...names]; left.length > 0;) yield* left.splice(random.below(left.length), 1)
 }
 
 /** Until the time is over, and each fault has had its turn. */

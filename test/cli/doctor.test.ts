@@ -277,8 +277,8 @@ describe('findings about a table', () => {
     })
   })
 
-  test('Node must be 22.13 or later', () => {
-    expect(['22.13.0', '24.0.1', '22.12.9', '20.19.0'].map((version) => nodeFinding(version).severity)).toEqual([
+  test('Node must be 26.12.1 or later', () => {
+    expect(['26.12.1', '27.0.0', '26.12.0', '26.9.0'].map((version) => nodeFinding(version).severity)).toEqual([
       'ok',
       'ok',
       'error',

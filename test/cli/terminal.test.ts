@@ -121,11 +121,11 @@ describe('wrong use', () => {
   })
 
   test('a Node that is too old is refused, by serve too', async () => {
-    const env = { PATH: process.env['PATH'], NODE_OPTIONS: '--import=data:text/javascript,Promise.withResolvers=undefined' }
+    const env = { PATH: process.env['PATH'], NODE_OPTIONS: '--import=data:text/javascript,Map.prototype.getOrInsert=undefined' }
     const data = mkdtempSync(join(tmpdir(), 'alonce-old-'))
     folders.push(data)
     const ended = await new Running(PROGRAM, ['serve', '--data', data, '--listen', '127.0.0.1:0'], env).ended()
-    expect(ended).toMatchObject({ status: 2, err: expect.stringContaining('Take 22.13 or later') })
+    expect(ended).toMatchObject({ status: 2, err: expect.stringContaining('Take 26 or later') })
   })
 
   test.each([

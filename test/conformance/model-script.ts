@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Fault } from '../../lib/testing/faulty-store.ts'
 
 /** Scripts for the model-based test: what clients do, what the network does to it, and how time goes on. */

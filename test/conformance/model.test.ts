@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { Command, ReplyTo, SendOptions } from '../../lib/records/command.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
@@ -20,7 +20,7 @@ async function compare(backend: Backend, kind: Kind, { seed, numRuns }: { seed: 
   // Shrinking on a store with real I/O takes minutes: a seed and a path say where to look.
   const parameters = { seed, numRuns, endOnFailure: true }
   await fc.assert(
-    fc.asyncProperty(modelScripts(kind), (script) => stage.play(kind, script)),
+    fc.property(modelScripts(kind), (script) => stage.play(kind, script)),
     parameters,
   )
   return stage

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Command, Reply } from '../../lib/records/command.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { AlonceRecord, Fence, RecordKey, StoredResult } from '../../lib/records/record.ts'

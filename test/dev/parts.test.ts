@@ -217,5 +217,7 @@ test('lineReader joins pieces to lines, and textLog adds the name of the functio
   const read = lineReader((text) => log({ source: 'orders', event: 'output', text }))
   read('one\ntw')
   read('o\n\nthree')
-  expect(String(out.read()).replace(/^[\d:]{8}/gm, '<time>')).toBe('<time> orders     one\n<time> orders     two\n')
+  expect(String(out.read(out.readableLength)).replace(/^[\d:]{8}/gm, '<time>')).toBe(
+    '<time> orders     one\n<time> orders     two\n',
+  )
 })

@@ -136,7 +136,7 @@ const needsDynamoDB = ({ text }: Block): boolean => /dynamodbStore\(/.test(text.
 /** Node strips types, and does not know decorators: a compiler takes them, as in a user's build. */
 const isDecorated = ({ text }: Block): boolean => /^\s*@[A-Z]/m.test(text)
 const program = (block: Block): string => (isDecorated(block) ? block.file.replace(/\.ts$/, '.mjs') : block.file)
-const lowered = async ({ text }: Block): Promise<string> => (await transform(text, { loader: 'ts', target: 'node22' })).code
+const lowered = async ({ text }: Block): Promise<string> => (await transform(text, { loader: 'ts', target: 'node26' })).code
 
 function blocksOf(page: string, text: string): Block[] {
   return [...text.matchAll(/^```(ts|diff ts)( run)?\n([\s\S]*?)^```$/gm)].flatMap((match) => {

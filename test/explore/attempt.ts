@@ -100,5 +100,4 @@ export const SHARED = 16
 
 /** What a caller may do next by itself, or which answer it may hear. */
 export type Move =
-  | { readonly say: string; readonly to: Attempt }
-  | { readonly hears: What /** Sent at this moment. */; readonly isNew?: boolean }
+  { readonly say: string; readonly to: Attempt } | { readonly hears: What /** Sent at this moment. */; readonly isNew?: boolean }

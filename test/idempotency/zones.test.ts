@@ -14,7 +14,7 @@ function loseContextInThen(): void {
   function patched(this: Promise<unknown>, done?: (value: unknown) => unknown, failed?: (error: unknown) => unknown) {
     return then.call(this, done && ((value) => elsewhere(done, value)), failed)
   }
-  Object.defineProperty(Promise.prototype, 'then', { value: patched })
+  void Object.defineProperty(Promise.prototype, 'then', { value: patched })
   onTestFinished(() => void Object.defineProperty(Promise.prototype, 'then', { value: then }))
 }
 

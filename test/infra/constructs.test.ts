@@ -107,7 +107,7 @@ describe('AlonceTable', () => {
 
   test('singletons of one uuid are one function, and functions of one role are not', () => {
     const { stack, table } = tableWith()
-    const props = { role: roleIn(stack), runtime: Runtime.NODEJS_22_X, handler: 'index.pay', code: Code.fromInline('//') }
+    const props = { role: roleIn(stack), runtime: Runtime.NODEJS_26_X, handler: 'index.pay', code: Code.fromInline('//') }
     const other = new AlonceTable(stack, 'Other')
     table.protect(new SingletonFunction(stack, 'A', { ...props, uuid: 'one' }))
     other.protect(new SingletonFunction(stack, 'B', { ...props, uuid: 'two' }))

@@ -22,9 +22,7 @@ export type Line =
 
 /** Where the records are: DynamoDB Local, an SQLite file or a Redis. */
 export type Place =
-  | { readonly endpoint: string; readonly tableName: string }
-  | { readonly path: string }
-  | { readonly redis: string }
+  { readonly endpoint: string; readonly tableName: string } | { readonly path: string } | { readonly redis: string }
 
 /** What a process is told to do, as the JSON of its only argument. */
 export interface Orders {

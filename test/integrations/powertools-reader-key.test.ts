@@ -1,6 +1,6 @@
 import { IdempotencyConfig } from '@aws-lambda-powertools/idempotency'
 import { BasePersistenceLayer, type IdempotencyRecord } from '@aws-lambda-powertools/idempotency/persistence'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test, vi } from 'vitest'
 import { powertoolsKey } from '../../lib/integrations/powertools-reader.ts'
 
@@ -76,7 +76,7 @@ describe('the key is the one that Powertools computes', () => {
       object: fc.dictionary(names, tie('value'), { maxKeys: 5 }),
     }))
     await fc.assert(
-      fc.asyncProperty(json.value, async (payload) => {
+      fc.property(json.value, async (payload) => {
         const key = ours(payload)
         if (key !== undefined) expect(key).toBe(await theirs(payload))
       }),

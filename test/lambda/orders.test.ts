@@ -124,7 +124,7 @@ describe.skipIf(dynamodbMissing).concurrent('functions/orders on Lambda', () => 
     const queue = await open(async ({ environment, operation, side }) => {
       if (operation !== 'TransactWriteItems') return
       if (side === 'after' && environment.dead) arrived.resolve()
-      if (side === 'after' || held) return
+      if (side === 'after' || held !== undefined) return
       held = booked.promise
       environment.kill()
       await held

@@ -69,7 +69,7 @@ export interface Insisted {
 /** A client that retries until its payment is charged. */
 export async function insist(fn: LambdaFunction, payment: Payment): Promise<Insisted> {
   const outcomes: Outcome[] = []
-  for (const until = performance.now() + PATIENCE_MS; performance.now() < until; ) {
+  for (const until = performance.now() + PATIENCE_MS; performance.now() < until;) {
     const outcome = await post(fn, payment)
     outcomes.push(outcome)
     const chargeId = chargeIdOf(outcome)

@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import {
   acquireLock,
   electLeader,
@@ -17,12 +17,15 @@ const store = memoryStore({ runtime: new World().client() })
 type Untyped = (options: unknown, fn?: unknown) => Promise<unknown>
 const run = async (options: unknown): Promise<unknown> => (withLock as Untyped)(options, () => 'ran')
 
-test('a Node that is too old is refused before a record is taken', ({ onTestFinished }) => {
-  const { withResolvers } = Promise
-  onTestFinished(() => void Object.assign(Promise, { withResolvers }))
-  Object.assign(Promise, { withResolvers: undefined })
-  expect(() => makeLocked(async () => 'ran', { store, key: () => 'k' })).toThrow('Node 22.13')
-  expect(() => makeIdempotent(async () => 'ran', { store, operation: 'pay', key: () => 'k' })).toThrow('Node 22.13')
+test.each([
+  ['getOrInsert', Map.prototype],
+  ['withResolvers', Promise],
+])('a Node that is too old for %s is refused before a record is taken', (name, owner) => {
+  const method: unknown = Reflect.get(owner, name)
+  onTestFinished(() => void Reflect.set(owner, name, method))
+  Reflect.set(owner, name, undefined)
+  expect(() => makeLocked(async () => 'ran', { store, key: () => 'k' })).toThrow('Node 26')
+  expect(() => makeIdempotent(async () => 'ran', { store, operation: 'pay', key: () => 'k' })).toThrow('Node 26')
 })
 
 test.each(['leaseMs', 'timeoutMs', 'waitMs'])(

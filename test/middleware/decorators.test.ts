@@ -63,7 +63,7 @@ describe.each(standards)('decorators of the $standard standard', ({ standard, ex
     ['minified, with other names', true],
   ])('bundled by esbuild, %s', async (_how, minify) => {
     const outfile = join(folder, `esbuild-${standard}-${minify}.mjs`)
-    const options = { bundle: true, platform: 'node', format: 'esm', target: 'node22', logLevel: 'error' } as const
+    const options = { bundle: true, platform: 'node', format: 'esm', target: 'node26', logLevel: 'error' } as const
     const tsconfigRaw = { compilerOptions: { experimentalDecorators } }
     await build({ ...options, entryPoints: [subject], conditions: ['@alonce/source'], minify, outfile, tsconfigRaw })
     if (minify) expect(readFileSync(outfile, 'utf8')).not.toMatch(/class (Till|SelfCheckout)/)

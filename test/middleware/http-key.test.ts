@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { isNoId } from '../../lib/idempotency/key.ts'
 import { headerKey } from '../../lib/middleware/http/request.ts'
@@ -78,8 +78,8 @@ describe('the header Idempotency-Key', () => {
     minLength: 1,
     maxLength: 255,
   })
-  test('whatever is quoted as structured fields have it comes back as it was', () => {
-    fc.assert(
+  test('whatever is quoted as structured fields have it comes back as it was', async () => {
+    await fc.assert(
       fc.property(printable, (key) => {
         fc.pre(!isNoId(key)) // refused on purpose, as above
         expect(headerKey([`"${key.replace(/["\\]/g, '\\$&')}"`])).toEqual({ is: 'given', key })
@@ -87,8 +87,8 @@ describe('the header Idempotency-Key', () => {
     )
   })
 
-  test('whatever is sent, a key is 1 to 255 printable characters', () => {
-    fc.assert(
+  test('whatever is sent, a key is 1 to 255 printable characters', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.string({ unit: 'binary' }), printable), (value) => {
         const seen = headerKey([value])
         if (seen.is === 'given') expect(seen.key).toMatch(/^[\x20-\x7e]{1,255}$/)

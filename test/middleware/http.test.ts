@@ -1,5 +1,4 @@
 import { AsyncResource } from 'node:async_hooks'
-import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -12,6 +11,7 @@ import { fetchIdempotency, type HttpIdempotencyOptions, httpIdempotency, isFinal
 import { memoryStore } from 'alonce/memory'
 import type { APIGatewayProxyEventV2 } from 'aws-lambda'
 import { Hono } from 'hono'
+import { mount } from 'hono/mount'
 import { timeout } from 'hono/timeout'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
@@ -160,18 +160,13 @@ test('a stream that breaks off beyond 64 MiB can be cancelled: SvelteKit does no
   await expect(first.body?.cancel()).resolves.toBeUndefined()
 })
 
-test.each([
-  [9000, 1, 200],
-  [20_000, 1, 413],
-  [20_000, 1000, 200],
-])('a request in %i chunks of %i bytes gets %i: Node 22 hands out many in quadratic time', async (chunks, bytes, status) => {
-  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
-  onTestFinished(() => warn.mockRestore())
-  const body = ReadableStream.from(Array.from({ length: chunks }, () => Buffer.alloc(bytes, 'x')))
+test('a repetition that arrives in very many chunks is replayed', async () => {
+  const lines = Array.from({ length: 20_000 }, () => Buffer.from('x'))
   const echo = vi.fn(async (request: Request) => Response.json((await request.text()).length))
-  const answer = await fetchIdempotency(echo, options())(new Request(post(), { body, duplex: 'half' } as RequestInit))
-  expect([answer.status, echo.mock.calls.length]).toEqual([status, status === 200 ? 1 : 0])
-  if (status === 200) expect(await answer.json()).toBe(chunks * bytes)
+  const pay = fetchIdempotency(echo, options())
+  for (const body of [Buffer.concat(lines), ReadableStream.from(lines)])
+    expect(await (await pay(new Request(post(), { body, duplex: 'half' } as RequestInit))).json()).toBe(lines.length)
+  expect(echo).toHaveBeenCalledOnce()
 })
 
 test('the fingerprint of a request gets its body in a buffer of its own: Node’s pool has the amounts of others', async () => {
@@ -180,21 +175,6 @@ test('the fingerprint of a request gets its body in a buffer of its own: Node’
   const statuses: number[] = []
   for (const cents of [1, 1, 2]) statuses.push((await pay(new Request(post(), { body: Uint8Array.of(cents) }))).status)
   expect(statuses).toEqual([200, 200, 422])
-})
-
-test.each([
-  ['is stored', 8, 201],
-  ['is too large to store', 600, 500],
-])('a response in many chunks that %s reaches its first caller in one: Node 22 would be blocked', async (_, size, repeated) => {
-  const rows = Array.from({ length: 12_000 }, () => randomBytes(size))
-  const init = { status: 201, headers: { 'set-cookie': 'seen=1' } }
-  const report = fetchIdempotency(() => new Response(ReadableStream.from(rows), init), options())
-  const first = await report(post())
-  const chunks: Uint8Array[] = []
-  for await (const chunk of first.body ?? []) chunks.push(chunk)
-  expect([first.status, first.headers.get('set-cookie'), chunks.length]).toEqual([201, 'seen=1', 1])
-  expect(Buffer.concat(chunks).equals(Buffer.concat(rows))).toBe(true)
-  expect((await report(post())).status).toBe(repeated)
 })
 
 test('a response that is its own clone, as that of @whatwg-node/fetch, keeps its body for the first caller', async () => {
@@ -1299,10 +1279,12 @@ test.each([
   ['cuts the account off the path', {}, 200],
   ['keeps it with replaceRequest: false', { replaceRequest: false }, 422],
 ] as const)('docs/guides/http.md: Hono’s mount %s', async (_, mounting, status) => {
-  const app = new Hono().mount(
-    '/accounts/:id',
-    fetchIdempotency(() => new Response('paid'), options()),
-    mounting,
+  const app = new Hono().all(
+    '/accounts/:id/*',
+    mount(
+      fetchIdempotency(() => new Response('paid'), options()),
+      mounting,
+    ),
   )
   const pay = (account: string) => app.request(`/accounts/${account}/payments`, { method: 'POST', ...sent })
   await pay('ann')

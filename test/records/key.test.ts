@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { isAlonceError } from '../../lib/errors.ts'
 import { canonicalKey, type KeyPart, lockName } from '../../lib/records/key.ts'
@@ -28,8 +28,8 @@ const isExact = (key: KeyPart): boolean =>
 const list = (key: KeyPart): KeyPart => (Array.isArray(key) ? key : [key])
 
 describe('keys', () => {
-  test('I21 two keys have the same text if and only if they are equal', () => {
-    fc.assert(
+  test('I21 two keys have the same text if and only if they are equal', async () => {
+    await fc.assert(
       fc.property(part, part, (a, b) => {
         fc.pre(isExact(a) && isExact(b))
         expect(canonicalKey(a) === canonicalKey(b)).toBe(equal(list(a), list(b)))
@@ -108,7 +108,7 @@ describe('keys', () => {
     expect(names[2]).toBe('a/b/c')
   })
 
-  test('L23 two locks have the same name if and only if their keys are equal', () => {
+  test('L23 two locks have the same name if and only if their keys are equal', async () => {
     const short = fc.oneof(
       fc.string({ maxLength: 5 }),
       fc.constantFrom('/', '=', '%', '%2F'),
@@ -116,7 +116,7 @@ describe('keys', () => {
       fc.boolean(),
     )
     const key = fc.array(short, { minLength: 1, maxLength: 3 })
-    fc.assert(
+    await fc.assert(
       fc.property(key, key, (a, b) => {
         expect(lockName(a) === lockName(b)).toBe(equal(a, b))
       }),

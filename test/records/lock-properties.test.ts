@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { LockRecord } from '../../lib/records/record.ts'
 import { transition } from '../../lib/records/transition.ts'
@@ -26,7 +26,11 @@ type Check = (played: readonly Played[]) => void
 
 type LockKind = 'lock' | 'more locks'
 
-const holds = (check: Check, { kind, seed }: { readonly kind: LockKind; readonly seed: number }, apply?: Transition): void =>
+const holds = (
+  check: Check,
+  { kind, seed }: { readonly kind: LockKind; readonly seed: number },
+  apply?: Transition,
+): Promise<void> =>
   fc.assert(
     fc.property(scripts(kind), (script) => check(play(kind, script, apply))),
     { seed, numRuns: effort(300) },
@@ -105,10 +109,10 @@ const WITH_OTHERS = [
 test.each([
   ['lock', EVERYWHERE],
   ['more locks', [...EVERYWHERE, ...WITH_OTHERS]],
-] as const)('the scripts of %s reach every outcome, and every kind of late and repeated command', (kind, wanted) => {
+] as const)('the scripts of %s reach every outcome, and every kind of late and repeated command', async (kind, wanted) => {
   const seen = new Map<string, number>()
   const count = (what: string): unknown => seen.set(what, (seen.get(what) ?? 0) + 1)
-  for (const script of fc.sample(scripts(kind), { seed: 71, numRuns: 300 })) {
+  for (const script of await fc.sample(scripts(kind), { seed: 71, numRuns: 300 })) {
     for (const step of play(kind, script)) {
       count(`${step.command.type} ${step.reply.outcome}`)
       if ('because' in step.reply) count(`because ${step.reply.because}`)
@@ -211,6 +215,6 @@ const planted: readonly { readonly bug: string; readonly check: Check; readonly 
     },
   ]
 
-test.each(planted)('negative control: $bug', ({ check, apply, kind = 'lock' }) => {
-  expect(() => holds(check, { kind, seed: 71 }, apply)).toThrow()
+test.each(planted)('negative control: $bug', async ({ check, apply, kind = 'lock' }) => {
+  await expect(holds(check, { kind, seed: 71 }, apply)).rejects.toThrow()
 })

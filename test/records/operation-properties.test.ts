@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { transition } from '../../lib/records/transition.ts'
@@ -22,7 +22,7 @@ import { effort, seeds } from '../conformance/seeds.ts'
 
 type Check = (played: readonly Played[]) => void
 
-const holds = (check: Check, seed: number, apply?: Transition): void =>
+const holds = (check: Check, seed: number, apply?: Transition): Promise<void> =>
   fc.assert(
     fc.property(scripts('once'), (script) => check(play('once', script, apply))),
     { seed, numRuns: effort(300) },
@@ -73,10 +73,10 @@ function notesAreKept(played: readonly Played[]): void {
   }
 }
 
-test('the scripts reach every outcome, and every kind of late and repeated command', () => {
+test('the scripts reach every outcome, and every kind of late and repeated command', async () => {
   const seen = new Map<string, number>()
   const count = (what: string): unknown => seen.set(what, (seen.get(what) ?? 0) + 1)
-  for (const script of fc.sample(scripts('once'), { seed: 72, numRuns: 600 })) {
+  for (const script of await fc.sample(scripts('once'), { seed: 72, numRuns: 600 })) {
     for (const step of play('once', script)) {
       count(`${step.command.type.slice('once.'.length)} ${step.reply.outcome}`)
       if (isGrant(step) && 'tookOver' in step.reply && step.reply.tookOver) count('took over')
@@ -180,6 +180,6 @@ const planted: readonly { readonly bug: string; readonly check: Check; readonly 
   },
 ]
 
-test.each(planted)('negative control: $bug', ({ check, apply }) => {
-  expect(() => holds(check, 73, apply)).toThrow()
+test.each(planted)('negative control: $bug', async ({ check, apply }) => {
+  await expect(holds(check, 73, apply)).rejects.toThrow()
 })

@@ -5,7 +5,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
@@ -141,7 +141,10 @@ test('R7 R8 whatever a client sends is answered or ends its connection, and the 
   const { address, store } = await embedded()
   const endpoint = endpointAt(address, {})
   const link = new SocketLink(endpoint, () => undefined)
-  const bodies = [...fc.sample(fc.uint8Array(), 50), ...fc.sample(fc.json(), 50).map((text) => Buffer.from(text))]
+  const bodies = [
+    ...(await fc.sample(fc.uint8Array(), { numRuns: 50 })),
+    ...(await fc.sample(fc.json(), { numRuns: 50 })).map((text) => Buffer.from(text)),
+  ]
   const asked = REQUEST_KINDS.flatMap((kind) => bodies.map((body) => new Promise((resolve) => link.send(kind, body, resolve))))
   expect(await Promise.all(asked)).toContainEqual(expect.objectContaining({ outcome: 'unreadable' }))
   const [, socket] = (await once(
@@ -153,7 +156,7 @@ test('R7 R8 whatever a client sends is answered or ends its connection, and the 
   expect(await withLock({ store, key: 'a' }, async () => 'ran')).toBe('ran')
 })
 
-test('frames arrive whole, wherever the stream is cut', () => {
+test('frames arrive whole, wherever the stream is cut', async () => {
   const time = fc.option(fc.record({ earliest: fc.maxSafeNat(), latest: fc.maxSafeNat() }), { nil: undefined })
   const frame = fc.record({
     id: fc.nat(),
@@ -161,7 +164,7 @@ test('frames arrive whole, wherever the stream is cut', () => {
     time,
     body: fc.uint8Array({ maxLength: 100 }).map((bytes) => Buffer.from(bytes)),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(frame, { minLength: 1 }), fc.integer({ min: 1, max: 90 }), (frames, step) => {
       const stream = new PassThrough()
       const [writer, reader] = [new FrameWriter(stream), new FrameReader(100)]

@@ -373,7 +373,7 @@ function tornParts(offset: number, bytes: Uint8Array, random: () => number): Par
   if (style < 0.3) return [{ offset, bytes }]
   if (style < 0.6) return [{ offset, bytes: bytes.subarray(0, Math.floor(random() * (bytes.length + 1))) }]
   const parts: Part[] = []
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const end = Math.min(bytes.length, at + SECTOR - ((offset + at) % SECTOR))
     const fate = random()
     const reached = fate < 0.4 ? at : fate < 0.8 ? end : at + Math.floor(random() * (end - at + 1))

@@ -23,7 +23,7 @@ export async function shrink(failed: WorldReport, maxRuns = 200): Promise<Shrunk
     return true
   }
 
-  for (let parts = 2; keep.length > 0 && parts <= Math.max(2, keep.length); ) {
+  for (let parts = 2; keep.length > 0 && parts <= Math.max(2, keep.length);) {
     const size = Math.ceil(keep.length / parts)
     let shorter = false
     for (let at = 0; at < keep.length && !shorter; at += size) {

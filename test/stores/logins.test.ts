@@ -447,7 +447,7 @@ test.each([
   let damaged = 0
   const server = createServer((raw) => {
     // A stream between the two, or TLS would take the socket for itself.
-    const secure = new TLSSocket(Duplex.from({ readable: raw, writable: raw }) as Socket, { isServer: true, ...pem })
+    const secure = new TLSSocket(Duplex.from({ readable: raw, writable: raw } as never) as Socket, { isServer: true, ...pem })
     for (const side of [raw, secure]) side.on('error', () => undefined)
     secure.once('data', () => {
       damaged++

@@ -4,5 +4,5 @@ import { memoryStore } from '../../lib/stores/memory.ts'
 if (cluster.isPrimary) cluster.fork()
 else {
   memoryStore()
-  process.disconnect()
+  process.disconnect?.()
 }

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { ClockReading } from '../../lib/records/time.ts'
 import { UNKNOWN_TIME } from '../../lib/records/time.ts'
@@ -130,8 +130,8 @@ describe('a server’s clock from its time stamps', () => {
     fc.record({ kind: fc.constant('set-wall' as const), byMs: fc.integer({ min: -7_200_000, max: 7_200_000 }) }),
   )
 
-  test('the true time is always inside, whatever the round trips, freezes and drift', () => {
-    fc.assert(
+  test('the true time is always inside, whatever the round trips, freezes and drift', async () => {
+    await fc.assert(
       fc.property(fc.nat(999), fc.array(step, { maxLength: 30 }), (phase, steps) => {
         const process = new Process()
         process.trueMs += phase
@@ -150,8 +150,8 @@ describe('a server’s clock from its time stamps', () => {
     )
   })
 
-  test('a wall clock that is set while nothing freezes keeps the true time inside', () => {
-    fc.assert(
+  test('a wall clock that is set while nothing freezes keeps the true time inside', async () => {
+    await fc.assert(
       fc.property(fc.nat(999), fc.array(step, { maxLength: 30 }), (phase, steps) => {
         const process = new Process()
         process.trueMs += phase

@@ -247,7 +247,7 @@ test('I33 a read-only file is no outage, also if the log has what another has wr
   const store = sqliteStore({ path: `file:${path}?mode=ro`, runtime: world.client() })
   const paying = withIdempotency({ store, operation: 'pay', key: 'b', onStoreUnavailable: 'run-unprotected' }, () => 'paid')
   await expect(world.run(paying)).rejects.toMatchObject({ code: 'STORE_DENIED' })
-  for (const each of [store, writer]) each.close()
+  for (const each of [store, writer]) await each.close()
 })
 
 test('what another process has left in the log is written anew before the first write: its fsync may have failed', async () => {

@@ -12,7 +12,7 @@ export const standardDecorators: TransformPlugin = {
   enforce: 'pre',
   transform: async (code, id) => {
     if (!/\/test\/.*decorat[^/]*\.ts$/.test(id.split('?')[0] ?? '') || !/^\s*@[A-Z]/m.test(code)) return undefined
-    const options = { loader: 'ts', target: 'node22', sourcemap: true, sourcefile: id } as const
+    const options = { loader: 'ts', target: 'node26', sourcemap: true, sourcefile: id } as const
     return transform(code, { ...options, tsconfigRaw: { compilerOptions: { experimentalDecorators: false } } })
   },
 }

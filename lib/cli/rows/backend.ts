@@ -123,7 +123,7 @@ async function* raiseFences(rows: Rows, clock: LastTime): AsyncGenerator<RaisedF
 
 /** @returns `false` if the record's fence is higher already, or the record is gone */
 async function raise(rows: Rows, { key, ...first }: ListedRows['rows'][number], fence: number): Promise<boolean> {
-  for (let row: Row | undefined = first, pauses = 0; ; ) {
+  for (let row: Row | undefined = first, pauses = 0; ;) {
     const record = recordOf(row, key as RecordKey)
     if (!row || !record || record.fence >= fence) return false
     // Not ahead of the time: versions would be counted one by one, and could come again after the next failover.

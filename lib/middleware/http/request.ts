@@ -81,11 +81,7 @@ export function defaultFingerprint(request: HttpRequest): Payload {
   // These keep the fingerprint that they had before the two headers counted.
   const isUsual = reading.join() === 'application/json' || body.length === 0
   const values = new Map<string, string[]>()
-  for (const [name, value] of query) {
-    const known = values.get(name)
-    if (known) known.push(value)
-    else values.set(name, [value])
-  }
+  for (const [name, value] of query) values.getOrInsert(name, []).push(value)
   const sorted = [...values].sort(([a], [b]) => (a < b ? -1 : 1))
   // As one text: thousands of parameters would take long to check one by one.
   return [method, path, JSON.stringify(sorted), sha256(body), ...(isUsual ? [] : reading)]
@@ -124,9 +120,7 @@ function withoutBoundary({ header, body, isParsed }: HttpRequest): Content {
 
 /** What the header says. A wrong one is an expected outcome: the answer says why. */
 type HeaderKey =
-  | { readonly is: 'given'; readonly key: string }
-  | { readonly is: 'missing' }
-  | { readonly is: 'invalid'; readonly why: string }
+  { readonly is: 'given'; readonly key: string } | { readonly is: 'missing' } | { readonly is: 'invalid'; readonly why: string }
 
 const MAX_KEY_CHARS = 255
 /** Every character escaped, and as much for parameters: what is longer is not looked at. */

@@ -17,6 +17,7 @@ export type AckedIndex = (voter: MemberId) => LogIndex | undefined
 export function jointCommittedIndex(quorum: JointQuorum, acked: AckedIndex): LogIndex {
   const incoming = committedIndex(quorum.voters, acked)
   const outgoing = committedIndex(quorum.votersOutgoing, acked)
+  // biome-ignore lint/complexity/useMathMinMax: Math.min gives a number, not a LogIndex
   return incoming < outgoing ? incoming : outgoing
 }
 

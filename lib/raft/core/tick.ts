@@ -59,6 +59,7 @@ export function broadcastHeartbeat(raft: RaftState): void {
   for (const progress of raft.members.progress) {
     if (progress.id === from) continue
     // Never beyond the known match: the entries that the follower has after it may differ from the leader's.
+    // biome-ignore lint/complexity/useMathMinMax: Math.min gives a number, not a LogIndex
     const commit = progress.match < raft.log.committed ? progress.match : raft.log.committed
     raft.send({ type: 'MsgHeartbeat', from, to: progress.id, term, commit, round })
     progress.sentCommitIndex(commit)

@@ -6,11 +6,7 @@
  * - `MEMBER_REMOVED`: the cluster has removed or replaced this member.
  */
 export type MemberFailureCode =
-  | 'MEMBER_MISNAMED'
-  | 'IDENTITY_MISSING'
-  | 'RESTORE_UNFINISHED'
-  | 'CLUSTER_EXISTS'
-  | 'MEMBER_REMOVED'
+  'MEMBER_MISNAMED' | 'IDENTITY_MISSING' | 'RESTORE_UNFINISHED' | 'CLUSTER_EXISTS' | 'MEMBER_REMOVED'
 
 /** Why this process can't be a member. The message says what to do; check `code`. */
 export class MemberFailure extends Error {

@@ -75,15 +75,10 @@ export async function lockFolder(directory: string): Promise<FolderLock> {
 }
 
 function connect(path: string): DatabaseSync {
-  const { emitWarning } = process
-  // Node.js 22 warns on loading that the module is experimental. Loading is synchronous, so no other warning is lost.
-  process.emitWarning = () => undefined
   try {
     return new (process.getBuiltinModule('node:sqlite').DatabaseSync)(path)
   } catch (cause) {
     const message = `${path} can't be opened. Check that this user may create files there, and that the path is under 500 bytes.`
     throw new LogFailure('LOG_FAILED', message, { cause })
-  } finally {
-    process.emitWarning = emitWarning
   }
 }

@@ -64,7 +64,7 @@ export function decodeRecords(body: Buffer): LogBatch | undefined {
   const entries: Entry[] = []
   let base: EntryId | undefined
   let hardState: HardState | undefined
-  for (let at = 0; at < body.length; ) {
+  for (let at = 0; at < body.length;) {
     if (body.length - at < RECORD_HEAD) return undefined
     const payload = at + RECORD_HEAD
     const end = payload + body.readUInt32LE(at + 4)

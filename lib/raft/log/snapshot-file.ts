@@ -123,7 +123,7 @@ async function* regroup(slices: Slices, bytes: number): AsyncGenerator<Buffer, v
   const chunk = Buffer.allocUnsafe(CHUNK_HEAD + bytes)
   let size = CHUNK_HEAD
   for await (const slice of slices) {
-    for (let at = 0; at < slice.length; ) {
+    for (let at = 0; at < slice.length;) {
       const copied = asBuffer(slice).copy(chunk, size, at)
       size += copied
       at += copied

@@ -34,10 +34,7 @@ export type Answer =
 export type CommandOutcome = Answer | NotExecuted | typeof UNKNOWN
 
 export type ChangeOutcome =
-  | { readonly outcome: 'changed' }
-  | { readonly outcome: 'refused'; readonly reason: string }
-  | NotExecuted
-  | typeof UNKNOWN
+  { readonly outcome: 'changed' } | { readonly outcome: 'refused'; readonly reason: string } | NotExecuted | typeof UNKNOWN
 
 export type CommandDone = (outcome: CommandOutcome) => void
 export type ChangeDone = (outcome: ChangeOutcome) => void

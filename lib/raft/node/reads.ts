@@ -6,8 +6,7 @@ import { type NotExecuted, notExecuted } from './outcomes.ts'
 
 /** `ready`: during this call, the state contains everything that was acknowledged before the read was requested. Only a leader tells the time. */
 export type ReadOutcome =
-  | { readonly outcome: 'ready'; readonly index: LogIndex; readonly time: ToldTime | undefined }
-  | NotExecuted
+  { readonly outcome: 'ready'; readonly index: LogIndex; readonly time: ToldTime | undefined } | NotExecuted
 
 export type ReadDone = (outcome: ReadOutcome) => void
 

@@ -124,7 +124,7 @@ export class RecordMachine implements StateMachine {
   recover(recovery: Recovery): void {
     const { table, marks } = this.#state
     this.#state = { table, marks: recovered(marks, recovery) }
-    for (let next: number | undefined = 0; next !== undefined; ) {
+    for (let next: number | undefined = 0; next !== undefined;) {
       const page = table.list('once/', next, marks.timeMs)
       for (const [key, bytes] of page.records) {
         const record = keptLonger(decodeRecord(bytes) as OnceRecord, recovery.timeMs - marks.timeMs)

@@ -68,10 +68,7 @@ export class Connections {
   sharedAt(origin: string | undefined): Connections {
     const [agent] = this.#agents()
     if (!agent || !origin) return this
-    const byOrigin = lines.get(agent) ?? new Map<string, Connections>()
-    const line = byOrigin.get(origin) ?? this
-    lines.set(agent, byOrigin.set(origin, line))
-    return line
+    return lines.getOrInsertComputed(agent, () => new Map()).getOrInsert(origin, this)
   }
 
   count<A>(answer: A): A {

@@ -141,9 +141,7 @@ function queueOf(members: readonly Rows[]): object | undefined {
   let branch = queues
   for (const { queue } of members) {
     if (!queue || Object(queue) !== queue) return undefined
-    const next = branch.get(queue) ?? new WeakMap()
-    branch.set(queue, next)
-    branch = next
+    branch = branch.getOrInsertComputed(queue, () => new WeakMap())
   }
   return branch
 }

@@ -48,7 +48,7 @@ export class RaftClient implements Store {
     if (this.#server.clock.ageMs(call.at) > MAX_CLOCK_AGE_MS) await call.query('read', NO_BODY, command.key)
     // What was sent before the time was known may be older than any tombstone.
     let doubtedSinceMs = options.firstSentAtMs === Number.POSITIVE_INFINITY ? 0 : options.firstSentAtMs
-    for (let key: Failure['key']; ; ) {
+    for (let key: Failure['key']; ;) {
       const { latest } = this.now(call.at)
       const firstSentAtMs = doubtedSinceMs ?? latest
       const deadlineMs = Math.ceil(latest + Math.max(0, call.remainingMs))

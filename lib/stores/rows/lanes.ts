@@ -25,8 +25,7 @@ export class Lanes {
   }
 
   to(shard: string | undefined): Lane {
-    const lane = this.#byShard.get(shard) ?? { line: new Line(this.#busy), backlog: new Backlog() }
-    this.#byShard.set(shard, lane)
+    const lane = this.#byShard.getOrInsertComputed(shard, () => ({ line: new Line(this.#busy), backlog: new Backlog() }))
     if (this.#byShard.size > MAX_LANES) this.#byShard.delete(this.#byShard.keys().next().value)
     return lane
   }

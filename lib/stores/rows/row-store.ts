@@ -167,7 +167,7 @@ class RowStore implements Store {
   async #run(command: Command, call: RowsCall): Promise<Reply> {
     const { key } = command
     let known = this.#recall(command, call)
-    for (let failures = 0, refusals = 0; ; ) {
+    for (let failures = 0, refusals = 0; ;) {
       let joint: Joint | undefined
       try {
         known ??= { record: await this.#look(command, call), isFresh: true }

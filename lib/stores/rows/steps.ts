@@ -41,8 +41,7 @@ export class Steps {
   async take(call: RowsCall, command: OnceCheckpoint, work: () => Promise<Reply>): Promise<Reply> {
     const isLarge = isLargeStep(command.value)
     const name = `${isLarge} ${command.owner} ${command.key}`
-    const group: Group = this.#groups.get(name) ?? { isLarge, steps: new Map(), answered: 0 }
-    this.#groups.set(name, group)
+    const group = this.#groups.getOrInsertComputed(name, () => ({ isLarge, steps: new Map(), answered: 0 }))
     this.#groupOf.set(call, group)
     group.steps.set(call, command)
     try {

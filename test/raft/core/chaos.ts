@@ -315,7 +315,7 @@ export class Chaos {
   }
 
   #drain(host: Host): void {
-    for (let busy = true; busy; ) {
+    for (let busy = true; busy;) {
       busy = host.core?.hasReady() === true || host.appends.length > 0 || host.applies.length > 0
       if (host.appends.length > 0) this.#append(host)
       else if (host.applies.length > 0) this.#applyNext(host)

@@ -37,7 +37,7 @@ describe('flow control', () => {
     group.restart(3)
     group.tick(1)
     const sizes: number[] = []
-    for (let busy = true; busy; ) {
+    for (let busy = true; busy;) {
       for (const id of group.ids) group.handle(id)
       for (const message of group.inFlight) if (message.type === 'MsgApp' && message.to === 3) sizes.push(message.entries.length)
       busy = group.deliver() > 0

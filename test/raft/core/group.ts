@@ -199,7 +199,7 @@ export class Group {
 
   /** Lets the members in `among` (all by default) work and exchange messages until nothing more happens. */
   settle(among: readonly number[] = this.ids): void {
-    for (let busy = true; busy; ) {
+    for (let busy = true; busy;) {
       for (const id of this.ids) if (among.includes(id)) this.handle(id)
       this.drop((message) => !among.includes(message.from) || !among.includes(message.to))
       busy = this.deliver() > 0

@@ -136,7 +136,7 @@ describe('figure 7: a new leader brings every possible log up to its own', () =>
     const group = new Group(options)
     group.core(1).campaign()
     const refusals = new Map<number, number>()
-    for (let busy = true; busy; ) {
+    for (let busy = true; busy;) {
       for (const id of group.ids) group.handle(id)
       for (const message of group.inFlight) {
         if (message.type === 'MsgAppResp' && message.reject) refusals.set(message.from, (refusals.get(message.from) ?? 0) + 1)

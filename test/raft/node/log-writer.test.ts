@@ -66,7 +66,7 @@ class Given {
     const next = this.#pending.shift()
     if (error === undefined) next?.resolve()
     else next?.reject(error)
-    await new Promise<void>(setImmediate)
+    await new Promise<void>((resolve) => setImmediate(resolve))
   }
 }
 

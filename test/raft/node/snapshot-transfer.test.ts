@@ -17,7 +17,7 @@ import { bytes, text } from './text.ts'
 const SETTINGS = nodeSettings({ partsInFlight: 3, partRetryTicks: 3, maxPartAttempts: 2 })
 const snapshot = { index: 9 as LogIndex, term: 2 as Term, configuration: NO_MEMBERS, data: NO_DATA }
 
-const soon = (): Promise<void> => new Promise(setImmediate)
+const soon = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** The sender of "aabbccdd" in parts of two bytes, the receiver, and the messages between them. */
 class Given {

@@ -41,7 +41,7 @@ test('a downstream key refuses parts: all turns of a loop would get the same one
 })
 
 describe.each(backends)('recovery points on $name', (backend) => {
-  // Node 24.21, on which the tests run, reads a name with an escape as one that it has met before: nodejs/node#63785.
+  // Node up to 26.12.0 reads a name with an escape as one that it has met before: nodejs/node#63785.
   test.each([
     ['überweisung', '\\u00fcberwe'],
     ['pay-12"', 'pay-12\\'],

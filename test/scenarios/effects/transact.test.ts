@@ -595,7 +595,7 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     }
     const context = invocationMs === undefined ? undefined : s.lambda(invocationMs)
     const call = withIdempotency({ ...options(a), store: { ...refusing, execute }, context }, async (operation) => {
-      for (const untilMs = s.world.now + LEASE / 2; s.world.now < untilMs; ) await outcome(operation.transact([], 'paid'))
+      for (const untilMs = s.world.now + LEASE / 2; s.world.now < untilMs;) await outcome(operation.transact([], 'paid'))
     })
     await s.world.run(call)
     expect(renewals).toBeLessThanOrEqual(most)

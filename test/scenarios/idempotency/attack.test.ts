@@ -768,7 +768,7 @@ test.each([
   const turn = async (key: number): Promise<void> => {
     const job = (handle: object) => {
       handles.push(new WeakRef(handle))
-      setTimeout(key < 100 ? turn : count, 1, key + 1)
+      setTimeout<[number]>(key < 100 ? turn : count, 1, key + 1)
       return result === 'a stream' ? new ReadableStream() : undefined
     }
     await (kind === 'locks' ? withLock({ store, key }, job) : withIdempotency({ store, operation: 'poll', key }, job))

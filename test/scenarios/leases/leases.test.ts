@@ -211,7 +211,7 @@ describe('a response that the handler has returned', () => {
     upstream = createServer((request, response) => {
       response.write('first half, ')
       if (request.url === '/whole') response.end('second half')
-      else rest.promise.then(() => response.end('second half'))
+      else void rest.promise.then(() => response.end('second half'))
     })
     await new Promise<void>((resolve) => upstream.listen(0, '127.0.0.1', resolve))
     url = `http://127.0.0.1:${(upstream.address() as AddressInfo).port}`

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { LogIndex } from '../../../lib/raft/core/entry.ts'
 import type { Command, CommandType, Reply } from '../../../lib/records/command.ts'
 import type { AlonceRecord, Fence, RecordKey } from '../../../lib/records/record.ts'

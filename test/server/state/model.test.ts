@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { Command, Reply } from '../../../lib/records/command.ts'
 import type { AlonceRecord } from '../../../lib/records/record.ts'
@@ -29,14 +29,16 @@ class Model {
   }
 }
 
-const steps = fc.sample(
-  fc.record({
-    command: commands(fc.constantFrom('__proto__', '7', 'é😀', 'cut\ud83d'), fc.constantFrom(10, 999.5, 30_000)),
-    resent: fc.boolean(),
-    ageMs: maybe(fc.nat(100)),
-    pauseMs: fc.oneof({ arbitrary: fc.constantFrom(0, 1, 400, 3000), weight: 60 }, fc.constantFrom(DAY_MS, 500 * DAY_MS)),
-  }),
-  { seed: 13, numRuns: 4000, unbiased: true },
+const steps = await fc.sample(
+  fc.noBias(
+    fc.record({
+      command: commands(fc.constantFrom('__proto__', '7', 'é😀', 'cut\ud83d'), fc.constantFrom(10, 999.5, 30_000)),
+      resent: fc.boolean(),
+      ageMs: maybe(fc.nat(100)),
+      pauseMs: fc.oneof({ arbitrary: fc.constantFrom(0, 1, 400, 3000), weight: 60 }, fc.constantFrom(DAY_MS, 500 * DAY_MS)),
+    }),
+  ),
+  { seed: 13, numRuns: 4000 },
 )
 
 test('the machine does what the transitions do, and so does a member that goes from snapshot to snapshot', async () => {

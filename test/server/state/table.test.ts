@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type Hash, keyedHash } from '../../../lib/server/state/keyed-hash.ts'
 import { Table } from '../../../lib/server/state/table.ts'
@@ -9,7 +9,7 @@ const poorHash: Hash = (bytes, start, end) => (hash(bytes, start, end) % 97) * 1
 const textOf = (bytes: Uint8Array | undefined): string | undefined => bytes && Buffer.from(bytes).toString()
 
 function* pagesOf(table: Table, prefix = '', timeMs = 0): Generator<[string, Uint8Array][]> {
-  for (let cursor: number | undefined = 0; cursor !== undefined; ) {
+  for (let cursor: number | undefined = 0; cursor !== undefined;) {
     const { records, next } = table.list(prefix, cursor, timeMs)
     yield records
     cursor = next
@@ -24,12 +24,15 @@ function filled(table: Table, count: number, bytes = 100): Table {
 test.each([
   ['a good', hash],
   ['a poor', poorHash],
-])('with %s hash it is a map, and each snapshot is that map as it was', (_, used) => {
+])('with %s hash it is a map, and each snapshot is that map as it was', async (_, used) => {
   const [table, model] = [new Table(used), new Map<string, { text: string; purgeAtMs: number }>()]
   const liveAt = (timeMs: number) =>
     [...model].filter(([, { purgeAtMs }]) => purgeAtMs >= timeMs).map(([key, { text }]) => [key, text])
   const lengths = fc.oneof({ arbitrary: fc.nat(300), weight: 200 }, fc.constantFrom(8000, 9000, 65_536, 140_000))
-  const steps = fc.sample(fc.tuple(fc.nat(600), lengths, fc.nat(1500)), { seed: 1, numRuns: 8000, unbiased: true })
+  const steps = await fc.sample(fc.noBias(fc.tuple(fc.nat(600), lengths, fc.nat(1500))), {
+    seed: 1,
+    numRuns: 8000,
+  })
   const snapshots = []
   const reads = []
   for (const [timeMs, [id, length, lifeMs]] of steps.entries()) {
@@ -64,7 +67,7 @@ test.each([
 
 test('100,000 records that end at once are freed in small steps', () => {
   const table = filled(new Table(hash), 100_000)
-  for (let isOver = false; !isOver; ) {
+  for (let isOver = false; !isOver;) {
     const { size } = table
     isOver = table.sweep(6)
     expect(size - table.size).toBeLessThan(2000)
@@ -73,11 +76,11 @@ test('100,000 records that end at once are freed in small steps', () => {
   expect(table.bytes).toBeLessThanOrEqual(2 * 65_536)
 })
 
-test('records that are written again and again take little more room, beside a snapshot that nobody reads', () => {
+test('records that are written again and again take little more room, beside a snapshot that nobody reads', async () => {
   const table = filled(new Table(hash), 10_000)
   const { bytes } = table
   table.snapshot()
-  for (const id of fc.sample(fc.nat(9999), { seed: 2, numRuns: 20_000, unbiased: true }))
+  for (const id of await fc.sample(fc.noBias(fc.nat(9999)), { seed: 2, numRuns: 20_000 }))
     table.set(table.find(`old/${id}`), Buffer.alloc(100), 5)
   expect(table.bytes).toBeLessThan(1.2 * bytes)
 })
@@ -97,7 +100,7 @@ test.each([
   expect([keys.length, new Set(keys).size]).toEqual([count, count])
 })
 
-test('keys that were chosen to meet under one secret spread under another', () => {
+test('keys that were chosen to meet under one secret spread under another', async () => {
   const other = keyedHash({ id: () => 'the-secret-of-a-tesT' })
   const keys = Array.from({ length: 25_600 }, (_, at) => Buffer.from(`lock/${at}`))
   const chosen = keys.filter((key) => hash(key, 0, key.length) >>> 24 === 0)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
 import type { Command } from '../../../lib/records/command.ts'
 import { DAY_MS } from '../../../lib/records/time.ts'
@@ -19,14 +19,14 @@ const requests = fc.record({ command, resent: fc.boolean(), firstSentAtMs: time,
 const passed = (sent: Command): Command => decodeRequest(encodeRequest(requestOf(sent))).command
 const MIB = 1024 * 1024
 
-test('every number comes back as it was', () => {
+test('every number comes back as it was', async () => {
   const edges = [-0, 126, 127, 128, 2 ** 31, 2 ** 32, 2 ** 53 - 2, 2 ** 53 - 1, 2 ** 53, Number.NaN]
-  const numbers = [...edges, ...fc.sample(fc.oneof(fc.double(), fc.maxSafeInteger()), { seed: 1, numRuns: 1000 })]
+  const numbers = [...edges, ...(await fc.sample(fc.oneof(fc.double(), fc.maxSafeInteger()), { seed: 1, numRuns: 1000 }))]
   expect(numbers.map((value) => decode(number, encode(number, value)))).toEqual(numbers)
 })
 
-test('every request comes back as it was, and shares nothing with its bytes', () => {
-  for (const request of fc.sample(requests, { seed: 2, numRuns: 500 })) {
+test('every request comes back as it was, and shares nothing with its bytes', async () => {
+  for (const request of await fc.sample(requests, { seed: 2, numRuns: 500 })) {
     const bytes = encodeRequest(request)
     const decoded = decodeRequest(bytes)
     bytes.fill(0)
@@ -34,8 +34,8 @@ test('every request comes back as it was, and shares nothing with its bytes', ()
   }
 })
 
-test('a request that is cut anywhere, or goes on after its end, is refused', () => {
-  for (const bytes of fc.sample(requests, { seed: 3, numRuns: 10 }).map(encodeRequest)) {
+test('a request that is cut anywhere, or goes on after its end, is refused', async () => {
+  for (const bytes of (await fc.sample(requests, { seed: 3, numRuns: 10 })).map(encodeRequest)) {
     for (let end = 0; end < bytes.length; end++) expect(() => decodeRequest(bytes.subarray(0, end))).toThrow(RangeError)
     expect(() => decodeRequest(Uint8Array.of(...bytes, 0))).toThrow('left over')
   }

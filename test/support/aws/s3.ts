@@ -83,7 +83,7 @@ export class S3 {
 function plain(body: Buffer, headers: S3Request['headers']): Buffer {
   if (!String(headers['content-encoding'] ?? '').includes('aws-chunked')) return body
   const parts: Buffer[] = []
-  for (let at = 0; ; ) {
+  for (let at = 0; ;) {
     const end = body.indexOf('\r\n', at)
     const length = Number.parseInt(body.subarray(at, end).toString(), 16)
     if (!(length > 0)) return Buffer.concat(parts)

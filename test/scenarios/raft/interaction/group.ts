@@ -112,7 +112,7 @@ export class Group {
 
   /** Handles the Readys, messages and storage work of `members` until nothing is left. */
   stabilize(members: readonly Member[]): void {
-    for (let busy = true; busy; ) {
+    for (let busy = true; busy;) {
       busy = false
       const each = (has: (member: Member) => boolean, doing: string, act: (member: Member) => void): void => {
         for (const member of members) {
