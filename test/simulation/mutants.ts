@@ -283,8 +283,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'does not sync the directory of a new segment',
     file: 'raft/log/segment.ts',
-    find: '    await disk.syncDirectory()\n  } catch',
-    replace: '  } catch',
+    find: '    await disk.syncDirectory()\n    return { file',
+    replace: '    return { file',
   },
   {
     name: 'does not sync the directory of a new snapshot',

@@ -253,18 +253,18 @@ interface NewSegment extends SegmentSettings, LogHead {
 /** The rename turns a file of zeros into a segment atomically, so that no segment has a partial header or a wrong size. */
 export async function beginSegment(disk: Disk, segment: NewSegment, file: DiskFile): Promise<WritePosition> {
   const { identity, sequence, previousLink, nextIndex, hardState } = segment
-  const sectors = (await file.size()) / SECTOR
-  const header = encodeSegmentHeader(identity, { sequence, previousLink, nextIndex, hardState, sectors })
   let name = temporary(segmentName(sequence))
   try {
+    const sectors = (await file.size()) / SECTOR
+    const header = encodeSegmentHeader(identity, { sequence, previousLink, nextIndex, hardState, sectors })
     await file.writeDurably(0, header.bytes)
     await disk.rename(name, segmentName(sequence))
     name = segmentName(sequence)
     await disk.syncDirectory()
+    return { file, sequence, sectors, seed: header.seed, link: header.seed, sector: 1 }
   } catch (error) {
     await file.close()
     await disk.remove(name).catch(() => undefined) // it has no batch, and the next attempt needs its room
     throw error
   }
-  return { file, sequence, sectors, seed: header.seed, link: header.seed, sector: 1 }
 }

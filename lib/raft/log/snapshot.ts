@@ -35,7 +35,12 @@ export class Snapshots {
   async resume(header: SnapshotHeader): Promise<void> {
     const name = snapshotName(header.meta.index)
     const file = await this.#disk.open(name)
-    this.#current = new HeldSnapshot(this.#disk, { name, file, header, bytes: await file.size() })
+    try {
+      this.#current = new HeldSnapshot(this.#disk, { name, file, header, bytes: await file.size() })
+    } catch (error) {
+      await file.close()
+      throw error
+    }
   }
 
   async stage(meta: SnapshotMeta, slices: Slices): Promise<HeldSnapshot> {

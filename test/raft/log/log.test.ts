@@ -360,3 +360,32 @@ describe('a disk that fails', () => {
     expect([again.snapshot?.index, again.lastIndex, await snapshotBytes(again)]).toEqual([3, 10, stateAt(3)])
   })
 })
+
+// Node ends the process when it collects a file that is still open, and the process may be an application's.
+test.each(['size', 'read', 'write', 'sync', 'rename', 'remove', 'syncDirectory', 'preallocate'] as const)(
+  'no file stays open, whichever %s fails',
+  async (operation) => {
+    const life = async (disk: SimulatedDisk): Promise<void> => {
+      for (const from of [1, 201]) {
+        const log = await open(disk)
+        try {
+          for (let index = from; index < from + 200; index += 10)
+            await log.append({ entries: entries(index, index + 9), hardState: hardState(1, 0, index + 9) })
+          await log.createSnapshot(meta(from + 100), slicesOf(from))
+        } finally {
+          await log.close()
+        }
+      }
+    }
+    const sound = new SimulatedDisk()
+    await life(sound)
+    const leftOpen: number[] = []
+    for (let after = 0; after < (sound.counts.get(operation) ?? 0); after++) {
+      const disk = new SimulatedDisk()
+      disk.fail({ operation, code: 'EIO', after })
+      await outcome(life(disk))
+      leftOpen.push(disk.openFiles)
+    }
+    expect(new Set(leftOpen)).toEqual(new Set([0]))
+  },
+)
