@@ -181,7 +181,7 @@ describe('the published package', () => {
     expect(readFileSync(join(folder, 'cdk.out/Stack.template.json'), 'utf8')).toContain('AWS::DynamoDB::GlobalTable')
   })
 
-  test('its types compile under TypeScript 5.4', { tags: 'slow' }, async () => {
+  test('its types compile under TypeScript 5.6', { tags: 'slow' }, async () => {
     for (const file of ['tsconfig.json', 'handler.ts', 'package.json'])
       cpSync(join(root, 'test/consumer', file), join(folder, file))
     await expect(run(join(root, 'test/consumer/node_modules/.bin/tsc'), ['-p', folder], folder)).resolves.toBe('')
