@@ -160,14 +160,22 @@ test('a stream that breaks off beyond 64 MiB can be cancelled: SvelteKit does no
   await expect(first.body?.cancel()).resolves.toBeUndefined()
 })
 
-test('a repetition that arrives in very many chunks is replayed', async () => {
-  const lines = Array.from({ length: 20_000 }, () => Buffer.from('x'))
-  const echo = vi.fn(async (request: Request) => Response.json((await request.text()).length))
-  const pay = fetchIdempotency(echo, options())
-  for (const body of [Buffer.concat(lines), ReadableStream.from(lines)])
-    expect(await (await pay(new Request(post(), { body, duplex: 'half' } as RequestInit))).json()).toBe(lines.length)
-  expect(echo).toHaveBeenCalledOnce()
-})
+test.each([
+  [9000, 1, 200],
+  [20_000, 1, 413],
+  [20_000, 1000, 200],
+])(
+  'a request in %i chunks of %i bytes gets %i: each takes far more memory than a size limit counts',
+  async (chunks, bytes, status) => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+    onTestFinished(() => warn.mockRestore())
+    const body = ReadableStream.from(Array.from({ length: chunks }, () => Buffer.alloc(bytes, 'x')))
+    const echo = vi.fn(async (request: Request) => Response.json((await request.text()).length))
+    const answer = await fetchIdempotency(echo, options())(new Request(post(), { body, duplex: 'half' } as RequestInit))
+    expect([answer.status, echo.mock.calls.length]).toEqual([status, status === 200 ? 1 : 0])
+    if (status === 200) expect(await answer.json()).toBe(chunks * bytes)
+  },
+)
 
 test('the fingerprint of a request gets its body in a buffer of its own: Node’s pool has the amounts of others', async () => {
   const fingerprint = (_: Request, body: Uint8Array) => new DataView(body.buffer).getUint8(0)

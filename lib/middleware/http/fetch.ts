@@ -93,7 +93,7 @@ async function requestOf(request: Request): Promise<HttpRequest> {
     method: request.method.toUpperCase(),
     path,
     query: parsedQuery(target.slice(path.length)),
-    body: request.body ? await bytesOf(cloneOf(request)) : Buffer.alloc(0),
+    body: request.body ? await requestBody(request) : Buffer.alloc(0),
     header: (name) => {
       const value = request.headers.get(name)
       return value === null ? [] : [value]
@@ -123,27 +123,43 @@ const wasRead = (): AlonceError =>
 /** A clone and its original live as long as the original's body: some versions of `undici` cancel that when either is collected. */
 const clones = /* @__PURE__ */ new WeakMap<object, object>()
 
-/** To read the body: somebody else reads that of the original. */
-function cloneOf(original: Request | Response): Request | Response {
+/** Of a clone: somebody else reads the original. */
+async function* chunksOf(original: Request | Response): AsyncGenerator<Uint8Array> {
   const clone = original.clone()
   // Bun before 1.4 would never collect them.
   if (original.body && !process.versions['bun']) clones.set(original.body, [clone, original])
-  return clone
+  if (clone === original || !clone.body?.[Symbol.asyncIterator]) return yield Buffer.from(await clone.arrayBuffer())
+  const reading = clone.body[Symbol.asyncIterator]()
+  try {
+    // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.
+    for (let next = await reading.next(); !next.done; next = await reading.next())
+      yield typeof next.value === 'string' || isUint8Array(next.value) ? Buffer.from(next.value) : next.value
+  } finally {
+    // Not awaited: a clone waits for its twin.
+    reading.return?.().catch(() => undefined)
+  }
 }
 
-/** As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers. */
-const bytesOf = async (message: Request | Response): Promise<Uint8Array> => Buffer.from(await message.arrayBuffer())
+/** The original of a clone keeps every chunk, at hundreds of bytes each: a megabyte in single bytes would fill the heap. */
+const MANY_CHUNKS = 10_000
+
+async function requestBody(request: Request): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = []
+  let bytes = 0
+  for await (const chunk of chunksOf(request)) {
+    bytes += chunk.byteLength
+    if (chunks.push(chunk) > MANY_CHUNKS + bytes / 1024)
+      throw Object.assign(new Error('its body has too many chunks'), { status: 413 })
+  }
+  // As on Lambda: `toString()` of a bare array, in a fingerprint, would be a list of numbers, and `buffer` Node's pool.
+  return Buffer.from(new Uint8Array(Buffer.concat(chunks)).buffer)
+}
 
 /** @throws AlonceError `RESULT_TOO_LARGE`, but only at its end: the work may go on in there, and hold a connection */
 async function responseBody(response: Response): Promise<Uint8Array> {
-  const clone = cloneOf(response)
-  if (clone === response || !clone.body?.[Symbol.asyncIterator]) return bytesOf(clone)
   const chunks: Uint8Array[] = []
   let bytes = 0
-  // Nothing may throw in the loop: that would cancel the clone, which waits for its twin.
-  for await (const given of clone.body) {
-    // A handler's own stream may be one of texts: servers send it, and `arrayBuffer` refuses it. Or it reuses its buffer.
-    const chunk = typeof given === 'string' || isUint8Array(given) ? Buffer.from(given) : given
+  for await (const chunk of chunksOf(response)) {
     bytes += chunk?.byteLength ?? 0
     if (bytes <= MAX_PLAIN_BYTES) chunks.push(chunk)
     else chunks.length = 0
