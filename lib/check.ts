@@ -117,6 +117,8 @@ export const SKIPS: unique symbol = Symbol.for('alonce.skips') as never
 /** As `checkWrappable`, for what is to run once. */
 export function checkOnce(fn: unknown, option: string): void {
   checkWrappable(fn, option)
+  if (Object.hasOwn(fn, 'pendingCount') && Object.hasOwn(fn, 'unref'))
+    throw configInvalid(option, 'is of util.debounce or util.throttle, which mix calls up. Put a throttle around the wrapper.')
   if (SKIPS in fn) throw configInvalid(option, 'is skipped while its lock is held, and would count as done. Use onHeld "reject".')
 }
 

@@ -115,7 +115,8 @@ function distinctly(this: { readonly [name: string]: unknown }, name: string, va
   if (Array.isArray(value) && !hasGetters(value) && !inheritsData(value)) return itemsOf(value)
   if (given instanceof Promise) given.catch(() => undefined)
   if (isPromise(value) || isPromise(given)) throw unfit('is a promise: it must be there at once')
-  if (isHollow(value) || isBoxedPrimitive(value) || Symbol.iterator in value || hasGetters(value) || inheritsData(value))
+  const isIterable = Symbol.iterator in value || Symbol.asyncIterator in value
+  if (isHollow(value) || isBoxedPrimitive(value) || isIterable || hasGetters(value) || inheritsData(value))
     throw unfit(`holds a ${nameOf(value)}, which JSON does not show whole: make a plain object or array of it`)
   const names = Object.keys(value).sort()
   return objectOf(names.map((member) => [member, bare((value as { readonly [name: string]: unknown })[member])]))

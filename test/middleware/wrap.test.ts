@@ -346,3 +346,21 @@ test('so is a method of NestJS that takes the reply behind a parameter with a de
   const reply = { request: {}, raw: new ServerResponse(new IncomingMessage(new Socket())) }
   await expect(handler({}, 'EUR', reply)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
 })
+
+test.each([
+  ['debounce', [50]],
+  ['throttle', [5, 100]],
+])('a function of util.%s is refused: its callers would get each other’s receipts', (name, settings) => {
+  // The types of Node lack both.
+  const limited = Reflect.get(process.getBuiltinModule('node:util'), name)(async () => 'paid', ...settings)
+  expect(() => makeIdempotent(limited, { store: memoryStore(), operation: 'pay', key: () => 'k' })).toThrow('around')
+})
+
+test('an async iterable is no fingerprint: all would be the same', async () => {
+  const charge = vi.fn(async () => 'paid')
+  // As those of node:stream/iter: their prototype has none, as that of a plain object.
+  const fingerprint = () => Object.create({ __proto__: null, async *[Symbol.asyncIterator]() {} })
+  const pay = makeIdempotent(charge, { store: memoryStore(), operation: 'pay', key: () => 'k', fingerprint })
+  await expect(pay()).rejects.toThrow('JSON does not show whole')
+  expect(charge).not.toHaveBeenCalled()
+})
