@@ -152,7 +152,6 @@ describe('the queue', () => {
 })
 
 describe('a function that can be reloaded', () => {
-  const lines: Line[] = []
   beforeAll(() => void runtimeClient())
 
   test('runs the new code after a change, keeps the old code if the new one does not compile, and recovers if it does not start', {
@@ -162,9 +161,11 @@ describe('a function that can be reloaded', () => {
     const write = (body: string): void => writeFileSync(entry, `export const handler = async () => { ${body} }`)
     write(`console.log('hello'); return 1`)
     const settings = { name: 'stage', entry, timeoutMs: 5000, environments: 1, variables: {} }
-    const fn = await DevFunction.start({ ...settings, log: (line) => void lines.push(line) })
+    // The log comes by a pipe and the answer by a socket, in either order.
+    const logged = Promise.withResolvers<Line>()
+    const fn = await DevFunction.start({ ...settings, log: (line) => logged.resolve(line) })
     expect(await fn.invoke({})).toEqual({ kind: 'returned', value: 1 })
-    expect(lines.map(({ text }) => text)).toContainEqual(expect.stringMatching(/^\| .*\tINFO\thello$/))
+    expect((await logged.promise).text).toMatch(/^\| .*\tINFO\thello$/)
 
     write('return 2')
     await fn.reload()
