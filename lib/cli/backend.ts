@@ -1,6 +1,7 @@
 import type { ErrorCode } from '../errors.ts'
 import type { AlonceRecord, RecordKey } from '../records/record.ts'
 import type { Interval } from '../records/time.ts'
+import type { Admitted } from '../stores/quorum/admit.ts'
 import type { Store } from '../stores/store.ts'
 
 /** What the command line needs of a kind of store, besides the store itself. */
@@ -12,8 +13,6 @@ export interface Backend {
   readonly hasOwnTime?: boolean | undefined
   /** Reads a record without its result, which may be large or damaged. The read is linearizable. */
   read(key: RecordKey): Promise<AlonceRecord | undefined>
-  /** For commands that only look. Left out where a read never writes. */
-  readonly onlooker?: Backend | undefined
   /** What the store does for a command. Its errors name the library's options; these say what an operator can do. */
   explained<T>(work: Promise<T>): Promise<T>
   /** The store's time, from the latest answer to `read` or `list`. */
@@ -24,6 +23,8 @@ export interface Backend {
   raiseFences(): AsyncIterable<RaisedFences>
   /** Tells the operator how far `raiseFences` reaches, where a database can hold several stores. */
   readonly reach?: string | undefined
+  /** Gives their votes back to members that have lost their data. Left out where the store is no quorum. */
+  admit?(onProgress: (rows: number) => void): Promise<Admitted>
   /** Looks for problems, and changes nothing. */
   diagnose(): Promise<readonly Finding[]>
   /** Makes the table, if there is none. Left out where the store needs none, or makes it itself. */

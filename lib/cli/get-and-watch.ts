@@ -17,7 +17,7 @@ import {
 import type { Session } from './session.ts'
 
 export async function get(session: Session, key: RecordKey): Promise<number> {
-  const backend = await session.openToLook()
+  const backend = await session.open()
   const record = await backend.read(key)
   if (!record) return session.noRecord(key, backend)
   const now = backend.now()
@@ -38,7 +38,7 @@ type Observed = { readonly at: string | undefined } & (RecordView | { readonly k
 
 /** Reads the record again and again, because stores send no notifications. Changes between two reads are not seen. */
 export async function watch(session: Session, key: RecordKey, options: WatchOptions): Promise<number> {
-  const backend = await session.openToLook()
+  const backend = await session.open()
   const stop = new AbortController()
   const removeListeners = session.host.onSignals(STOP_SIGNALS, () => stop.abort())
   let last: string | undefined

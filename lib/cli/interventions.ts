@@ -5,7 +5,7 @@ import type { LockBreak, OnceForget, OnceSettle, OnceUnhold } from '../records/c
 import { hasFailed } from '../records/operation-rules.ts'
 import type { AlonceRecord, Fence, RecordKey, StoredResult } from '../records/record.ts'
 import type { Backend } from './backend.ts'
-import { printable, widthOf } from './format.ts'
+import { CLEAR_LINE, printable, widthOf } from './format.ts'
 import { STATUS, UsageError } from './host.ts'
 import { lockKeyOf, lockNameOf } from './key-arguments.ts'
 import { type RecordView, recordText, viewOf } from './record-view.ts'
@@ -268,5 +268,23 @@ export async function raiseFences(session: Session, { yes }: { readonly yes?: bo
     session.note(
       'No fence was raised. After a restore, see with "alonce ls --state completed" that its records are in this store.',
     )
+  return STATUS.done
+}
+
+/** `alonce admit`: a member of a quorum that has lost its data has no vote, until the others hold every record without it. */
+export async function admit(session: Session, { yes }: { readonly yes?: boolean | undefined }): Promise<number> {
+  const backend = await session.open()
+  if (!backend.admit) throw new UsageError(`${backend.description} is no quorum. Give the quorum’s URL, with all members.`)
+  const question =
+    'Are the members named as in the applications? And are all processes stopped, or has keepMs passed since the loss, and two hours?'
+  if (!(yes || (await session.confirm(question)))) return STATUS.failed
+  const { err } = session.host
+  const progress = (text: string): unknown => err.isTTY && err.write(`${CLEAR_LINE}${text}`)
+  const { members, rows } = await backend.admit((read) => progress(`Rows read: ${read}`)).finally(() => progress(''))
+  const done = members.map((member) => `Member ${member} has its vote again.\n`).join('')
+  session.print(
+    { members, rows },
+    done ? `Rows read from the others: ${rows}.\n${done}` : 'Every member has its vote. Nothing was changed.\n',
+  )
   return STATUS.done
 }

@@ -42,7 +42,7 @@ interface Listing {
 /** @param name what the names begin with */
 export async function ls(session: Session, name: string | undefined, options: LsOptions): Promise<number> {
   if (name?.endsWith('*')) throw new UsageError('The name is what keys begin with, and no pattern. Leave the * out.')
-  const backend = await session.openToLook()
+  const backend = await session.open()
   const states = options.all ? STATES : (options.state ?? DEFAULT_STATES)
   const query = {
     prefix: prefixFor(name, options),

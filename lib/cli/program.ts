@@ -6,7 +6,7 @@ import { createTable, doctor, findPowertoolsRecord, purge } from './doctor.ts'
 import { countOption, durationOption, errorLine, printable } from './format.ts'
 import { get, watch } from './get-and-watch.ts'
 import { type CliHost, STATUS, UsageError } from './host.ts'
-import { breakLock, forgetOperation, raiseFences, retryOperation, settleOperation } from './interventions.ts'
+import { admit, breakLock, forgetOperation, raiseFences, retryOperation, settleOperation } from './interventions.ts'
 import { recordKeyOf } from './key-arguments.ts'
 import { ls } from './ls.ts'
 import { addMembers, addServer } from './raft/commands.ts'
@@ -210,6 +210,11 @@ function addDoctor(program: Command, action: ActionOf): void {
     .description('raise all fences above every one that was ever granted')
     .option('--yes', 'do not ask for confirmation')
     .action(action((session, parsed) => raiseFences(session, parsed.opts())))
+  program
+    .command('admit')
+    .description('give its vote back to a member of a quorum that has lost its data')
+    .option('--yes', 'do not ask for confirmation')
+    .action(action((session, parsed) => admit(session, parsed.opts())))
   program.command('doctor').description('check the store, the permissions and the clock').action(action(doctor))
   program
     .command('table')

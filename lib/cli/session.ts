@@ -100,12 +100,6 @@ export class Session {
     return this.#backend
   }
 
-  /** For commands that change nothing. */
-  async openToLook(): Promise<Backend> {
-    const backend = await this.open()
-    return backend.onlooker ?? backend
-  }
-
   async [Symbol.asyncDispose](): Promise<void> {
     // Why it could not be opened has been reported.
     const backend = await this.#backend?.catch(() => undefined)

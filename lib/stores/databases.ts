@@ -72,9 +72,8 @@ async function openQuorum(
   options: RowStoreOptions,
 ): Promise<Database> {
   const { quorumRows, quorumStore } = await import('./quorum/store.ts')
-  const { EMPTIED } = await import('./quorum/hear.ts')
+  const { EMPTIED } = await import('./quorum/identity.ts')
   const members = await Promise.all(addresses.map((address) => openDatabase(address, options))).catch((cause: unknown) => {
-    // Who only makes the folder of a lost file gets an empty member.
     if (!isAlonceError(cause) || cause.option !== 'path') throw cause
     throw new AlonceError(cause.code, `${cause.message} ${EMPTIED}`, { option: 'path', cause })
   })

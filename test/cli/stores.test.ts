@@ -2,7 +2,6 @@ import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { type AddressInfo, connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
@@ -628,20 +627,29 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(url)).toEqual({})
   })
 
-  test.skipIf(STORES.quorum.missing)('O14 a member of a quorum that has lost its table does not get an empty one', async () => {
+  test.skipIf(STORES.quorum.missing)('O14 a member of a quorum that has lost its table gets a new one, and no vote', async () => {
     const { sqlite, postgres, redis } = STORES
-    const [others, emptied] = [`${sqlite.url()} ${redis.url()}`, postgres.url()]
+    const [kept, emptied] = [sqlite.url(), postgres.url()]
+    const others = `${kept} ${redis.url()}`
     const first = `quorum: ${others} ${postgres.url()}`
     expect((await type({}, 'table', 'create', '--store', first)).status).toBe(0)
-    await type({}, 'run', 'job', '--store', first, '--', 'true')
-    expect((await type({}, 'table', 'create', '--store', first)).status).toBe(0)
+    expect((await type({}, 'run', 'job', '--store', first, '--', 'true')).status).toBe(0)
     const url = `quorum: ${others} ${emptied}`
     const told = expect.stringContaining('lost its data')
-    expect(await type({}, 'table', 'create', '--store', url)).toMatchObject({ status: 2, err: told })
     expect(await wrongWith(url)).toMatchObject({ 'member-3.postgres.table': { severity: 'error', remedy: told } })
-    const { err } = await type({}, 'get', 'job', '--store', `quorum: ${sqlite.url()} redis://127.0.0.1:1 ${emptied}`)
+    expect((await type({}, 'table', 'create', '--store', url)).status).toBe(0)
+    expect(await wrongWith(url)).toMatchObject({ 'member-3.identity': { severity: 'error', found: told } })
+    const { err } = await type({}, 'get', 'job', '--store', `quorum: ${kept} redis://127.0.0.1:1 ${emptied}`)
     expect(err).toEqual(told)
   })
+
+  /** Three files of SQLite that have served as a quorum. */
+  async function quorumOfFiles() {
+    const files = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
+    const url = `quorum: ${files.map((file) => `sqlite:${file}`).join(' ')}`
+    expect((await type({}, 'ls', '--store', url)).status).toBe(0)
+    return { files, url }
+  }
 
   /** Text in the place of its file keeps a member stopped. */
   async function without<R>(file: string, use: () => Promise<R>): Promise<R> {
@@ -650,21 +658,42 @@ describe('doctor finds what is wrong', () => {
     return use().finally(() => writeFileSync(file, kept))
   }
 
-  test.each([
-    ['after fences raise, and the payment is remembered', true, 'first'],
-    ['without it, and the payment runs again', false, 'second'],
-  ])('O14 a member of a quorum without keepMs comes back empty %s', async (_, raises, expected) => {
-    const [lost, behind, whole] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
-    const url = `quorum: sqlite:${lost} sqlite:${behind} sqlite:${whole}`
+  test('O14 a member of a quorum that comes back empty votes only after alonce admit, and the payment is remembered', async () => {
+    const { files, url } = await quorumOfFiles()
+    const [lost, behind, whole] = files
     async function pay(result: string): Promise<string> {
-      const store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
-      return withIdempotency({ store, operation: 'pay', key: 1 }, () => result).finally(() => store.close())
+      await using store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
+      return await withIdempotency({ store, operation: 'pay', key: 1 }, () => result)
     }
-    await type({}, 'run', 'earlier', '--store', url, '--', 'true')
     await without(behind, () => pay('first'))
     rmSync(lost)
-    if (raises) expect((await without(lost, () => type({}, 'fences', 'raise', '--yes', '--store', url))).status).toBe(0)
-    expect(await without(whole, () => pay('second'))).toBe(expected)
+    await expect(without(whole, () => pay('second'))).rejects.toMatchObject({ code: expect.stringMatching(/^STORE_/) })
+    expect(await wrongWith(url)).toMatchObject({ 'quorum.majority': { found: '2 of 3 members answer and have a vote' } })
+    const admit = (...flags: string[]) => type({}, 'admit', '--store', url, ...flags)
+    expect(await admit()).toMatchObject({ status: 2, err: expect.stringContaining('--yes') })
+    expect((await without(whole, () => admit('--yes'))).status).toBe(1)
+    expect(await admit('--yes')).toMatchObject({
+      status: 0,
+      out: 'Rows read from the others: 1.\nMember 1 has its vote again.\n',
+    })
+    expect(await without(whole, () => pay('second'))).toBe('first')
+    expect(await wrongWith(url)).toEqual({})
+    expect(JSON.parse((await admit('--yes', '--json')).out)).toEqual({ members: [], rows: 0 })
+  })
+
+  test('O14 alonce admit refuses a store that is no quorum', async () => {
+    const refused = { status: 2, err: expect.stringContaining('is no quorum') }
+    expect(await type({}, 'admit', '--yes', '--store', STORES.sqlite.url())).toMatchObject(refused)
+  })
+
+  test('O14 fences raise works beside a member that has missed every record, as a slow one may', async () => {
+    const { files, url } = await quorumOfFiles()
+    await without(files[2], () => type({}, 'run', 'job', '--store', url, '--', 'true'))
+    expect(await wrongWith(url)).toEqual({})
+    expect(await type({}, 'fences', 'raise', '--yes', '--store', url)).toMatchObject({
+      status: 0,
+      out: expect.stringContaining('the fences of 1 record.'),
+    })
   })
 
   test('O14 fences raise finds a lock that only one restored member has, when that member is needed for the majority', async () => {
@@ -683,69 +712,56 @@ describe('doctor finds what is wrong', () => {
     expect(await without(late, fence)).toBeGreaterThan(granted)
   })
 
-  test.for(['sqlite', 'redis'] as const)(
-    'O14 fences raise refuses a quorum with an empty member of %s, as under a wrong name, and doctor tells of it',
-    async (kind, { skip }) => {
-      skip(Boolean(STORES[kind].missing), `needs ${kind}`)
-      const first = STORES.sqlite.url()
-      const others = `quorum: ${first} ${STORES.sqlite.url()}`
-      const [right, wrong] = [`${others} ${STORES[kind].url()}`, `${others} ${STORES[kind].url()}`]
-      expect(await wrongWith(right)).not.toHaveProperty(['member-3.rows'])
-      await type({}, 'run', 'job', '--store', right, '--', 'true')
-      // The command may have ended before it had reached the third.
-      await without(first.slice('sqlite:'.length), () => type({}, 'run', 'job', '--store', right, '--', 'true'))
-      expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
-      expect(await type({}, 'fences', 'raise', '--yes', '--store', wrong)).toMatchObject({
-        status: 2,
-        out: '',
-        err: expect.stringContaining('Member 3 has no records, and others have'),
-      })
-      expect(await wrongWith(right)).not.toHaveProperty(['member-3.rows'])
-      expect((await type({}, 'fences', 'raise', '--yes', '--store', right)).out).toContain('the fences of 1 record.')
-    },
-  )
-
-  test.each([[['get', 'job']], [['ls', '--all']]])(
-    'O14 %j with an empty member under a wrong name erases nothing',
-    async (look) => {
-      const [behind, whole, right] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [
-        string,
-        string,
-        string,
-      ]
-      const others = `quorum: sqlite:${behind} sqlite:${whole}`
-      const [url, wrong] = [`${others} sqlite:${right}`, `${others} ${STORES.sqlite.url()}`]
+  test.each([[['get', 'job']], [['ls', '--all']], [['run', 'job', '--', 'true']], [['fences', 'raise', '--yes']]])(
+    'O14 %j with a member under a wrong name erases nothing, be it empty or of another quorum',
+    async (words) => {
+      const { files, url } = await quorumOfFiles()
+      const [behind, whole, right] = files
       const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
       const fence = async () => JSON.parse((await type({}, 'get', 'job', '--json', '--store', url)).out).fence
       await job()
       const granted = await without(behind, () => job().then(fence))
       const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
       onTestFinished(() => warn.mockRestore())
-      const { status } = await without(whole, () => type({}, ...look, '--store', wrong))
+      for (const [other, told] of [
+        [STORES.sqlite.url(), 'Member 3 has lost its data, or is another database'],
+        [`sqlite:${(await quorumOfFiles()).files[0]}`, 'Member 3 belongs to another quorum'],
+      ] as const) {
+        const ALONCE_URL = `quorum: sqlite:${behind} sqlite:${whole} ${other}`
+        const { status } = await without(whole, () => type({ ALONCE_URL }, ...words))
+        expect(status).toBe(1)
+        expect(await wrongWith(ALONCE_URL)).toMatchObject({ 'member-3.identity': { found: expect.stringContaining(told) } })
+      }
       expect(await without(right, fence)).toBe(granted)
-      expect([status, warn.mock.calls.join()]).toEqual([1, expect.stringContaining('Member 3 has no records')])
-      expect((await type({}, ...look, '--store', wrong)).status).toBe(0)
-      expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
     },
   )
 
-  test.skipIf(STORES.redis.missing)('O14 a member of Redis under half of its prefix counts as empty', async () => {
+  test.skipIf(STORES.redis.missing)('O14 a member of Redis under half of its prefix has no vote', async () => {
     const first = join(folder, `${name()}.db`)
     const wrong = `quorum: sqlite:${first} ${STORES.sqlite.url()} ${STORES.redis.url()}`
-    const job = () => type({}, 'run', 'job', '--store', `${wrong}shop:`, '--', 'true')
-    const { status } = await job().then(() => without(first, job))
-    expect([status, (await type({}, 'fences', 'raise', '--yes', '--store', wrong)).status]).toEqual([0, 2])
-    expect(await wrongWith(wrong)).toMatchObject({ 'member-3.rows': { severity: 'warning' } })
+    const job = (url: string) => type({}, 'run', 'job', '--store', url, '--', 'true').then(({ status }) => status)
+    expect(await job(`${wrong}shop:`)).toBe(0)
+    expect(await without(first, async () => [await job(`${wrong}shop:`), await job(wrong)])).toEqual([0, 1])
+    expect(await wrongWith(wrong)).toMatchObject({
+      'member-3.rows': { severity: 'warning' },
+      'member-3.identity': { severity: 'error' },
+    })
   })
 
   test.skipIf(STORES.redis.missing)(
     'O14 ls and fences raise leave the rows of a longer prefix alone, and doctor sees other keys',
     async () => {
-      const away = join(folder, `${name()}.db`)
+      const [away, longer] = [join(folder, `${name()}.db`), join(folder, `${name()}.db`)]
       const [whole, behind] = [STORES.redis.url(), STORES.redis.url()]
       const url = (...others: string[]) => `quorum: sqlite:${away} ${others.join(' ')}`
-      for (const third of [`${behind}shop:`, STORES.redis.url()])
-        await without(away, () => type({}, 'run', 'job', '--store', url(`${whole}shop:`, third), '--', 'true'))
+      const ofShop = `quorum: sqlite:${longer} ${whole}shop: ${behind}shop:`
+      for (const quorum of [ofShop, url(whole, behind)]) await type({}, 'ls', '--store', quorum)
+      await without(longer, () => type({}, 'run', 'job', '--store', ofShop, '--', 'true'))
+      // The two disagree, so a reader would write.
+      const other = new Redis(behind.split('?')[0] as string)
+      expect(
+        await other.del(`${new URL(behind).searchParams.get('prefix')}shop:lock/job`).finally(() => other.disconnect()),
+      ).toBe(1)
       const { host, searchParams } = new URL(whole)
       const client = new Redis(`redis://${host}`, { keyPrefix: searchParams.get('prefix') ?? '' })
       onTestFinished(() => client.disconnect())
@@ -769,8 +785,8 @@ describe('doctor finds what is wrong', () => {
     ['get', 'job'],
     ['ls', '--all'],
   ])('O14 %j shows no fence that is granted again', async (look) => {
-    const [alone, other, away] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
-    const url = `quorum: sqlite:${alone} sqlite:${other} sqlite:${away}`
+    const { files, url } = await quorumOfFiles()
+    const [alone, other, away] = files
     const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
     const fence = async () => Number(/"fence":(\d+)/.exec((await type({}, ...look, '--json', '--store', url)).out)?.[1])
     await without(away, job)
@@ -782,20 +798,22 @@ describe('doctor finds what is wrong', () => {
     expect(await without(alone, () => job().then(fence))).toBeGreaterThan(shown)
   })
 
-  test.skipIf(STORES.quorum.missing)('O14 with all members under half of their prefix, nothing is raised or made', async () => {
-    const halves = [STORES.redis.url(), STORES.redis.url(), STORES.redis.url()]
-    await type({}, 'run', 'job', '--store', `quorum: ${halves.map((half) => `${half}shop:`).join(' ')}`, '--', 'true')
-    const wrong = `quorum: ${halves.join(' ')}`
-    const refused = { status: 2, err: expect.stringContaining('the beginning of another') }
-    expect(await type({}, 'fences', 'raise', '--yes', '--store', wrong)).toMatchObject(refused)
-    const lost = `quorum: ${halves[0]} ${halves[1]} ${STORES.postgres.url()}`
-    expect(await type({}, 'table', 'create', '--store', lost)).toMatchObject(refused)
-    expect(Object.values(await wrongWith(wrong)).map(({ found }) => found)).toContainEqual(refused.err)
-  })
+  test.skipIf(STORES.redis.missing)(
+    'O14 with all members under half of their prefix, fences raise says that it found nothing',
+    async () => {
+      const halves = [STORES.redis.url(), STORES.redis.url(), STORES.redis.url()]
+      await type({}, 'run', 'job', '--store', `quorum: ${halves.map((half) => `${half}shop:`).join(' ')}`, '--', 'true')
+      const wrong = `quorum: ${halves.join(' ')}`
+      expect((await type({}, 'fences', 'raise', '--yes', '--store', wrong)).err).toContain('No fence was raised')
+      expect(Object.values(await wrongWith(wrong)).map(({ found }) => found)).toContainEqual(
+        expect.stringContaining('the beginning of another'),
+      )
+    },
+  )
 
   test('O14 break frees a lock with a member that has missed every write', async () => {
-    const [first, second, last] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
-    const url = `quorum: sqlite:${first} sqlite:${second} sqlite:${last}`
+    const { files, url } = await quorumOfFiles()
+    const [first, , last] = files
     await without(last, async () => {
       await using store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
       await store.execute({ type: 'lock.acquire', key: lockKey('job'), owner: 'a', leaseMs: 600_000 })
@@ -804,44 +822,23 @@ describe('doctor finds what is wrong', () => {
   })
 
   test('O14 run takes its lock with a member that has missed every write', async () => {
-    const [first, second, last] = [name(), name(), name()].map((file) => join(folder, `${file}.db`)) as [string, string, string]
-    const job = () => type({}, 'run', 'job', '--store', `quorum: sqlite:${first} sqlite:${second} sqlite:${last}`, '--', 'true')
+    const { files, url } = await quorumOfFiles()
+    const [first, , last] = files
+    const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
     expect([(await without(last, job)).status, (await without(first, job)).status]).toEqual([0, 0])
   })
 
-  test.skipIf(STORES.redis.missing)(
-    'O14 in fences raise, an empty member gets no vote by missing the first question',
-    async () => {
-      const [lost, whole] = [STORES.sqlite.url(), STORES.sqlite.url()]
-      const [right, wrong] = [STORES.redis.url(), new URL(STORES.redis.url())]
-      await type({}, 'run', 'job', '--store', `quorum: ${lost} ${whole} ${right}`, '--', 'true')
-      let connections = 0
-      const line = createServer((near) => {
-        if (++connections === 1) return void near.resetAndDestroy()
-        const far = connect(Number(new URL(right).port), '127.0.0.1')
-        for (const socket of [near, far]) socket.on('error', () => undefined)
-        near.pipe(far).pipe(near)
-      })
-      await once(line.listen(0, '127.0.0.1'), 'listening')
-      onTestFinished(() => void line.close())
-      wrong.port = String((line.address() as AddressInfo).port)
-      const raise = () => type({}, 'fences', 'raise', '--yes', '--store', `quorum: ${lost} ${whole} ${wrong}`)
-      const { status, out, err } = await without(lost.slice('sqlite:'.length), raise)
-      expect([status, out, err]).toEqual([1, '', expect.stringContaining('file is not a database')])
-      expect(connections).toBeGreaterThan(0)
-    },
-  )
-
-  test('O14 a member of SQLite that has lost its folder is told of, and a file of text in its place keeps it stopped', async () => {
+  test('O14 a member of SQLite that has lost its folder is told of, and has no vote in a new one', async () => {
     const lost = join(folder, name(), 'q.db')
     const url = `quorum: ${STORES.sqlite.url()} ${STORES.sqlite.url()} sqlite:${lost}`
-    const { err } = await type({}, 'get', 'job', '--store', url)
-    expect(err).toContain('lost its data')
+    const job = () => type({}, 'run', 'job', '--store', url, '--', 'true')
     mkdirSync(dirname(lost))
-    writeFileSync(lost, 'stopped\n')
-    expect((await type({}, 'run', 'job', '--store', url, '--', 'true')).status).toBe(0)
-    expect(await wrongWith(url)).toMatchObject({ 'quorum.majority': { found: '2 of 3 members answer' } })
-    expect(readFileSync(lost, 'utf8')).toBe('stopped\n')
+    await job()
+    rmSync(dirname(lost), { recursive: true })
+    expect((await job()).err).toContain('lost its data')
+    mkdirSync(dirname(lost))
+    expect((await job()).status).toBe(0)
+    expect(await wrongWith(url)).toMatchObject({ 'member-3.identity': { severity: 'error' } })
   })
 
   test('SQLite: a file that is damaged where the first request does not read', async () => {
@@ -1009,6 +1006,10 @@ describe('doctor finds what is wrong', () => {
     const away = 'redis://127.0.0.1:1'
     const { sqlite } = STORES
     expect(await wrongWith(`quorum: ${sqlite.url()} ${sqlite.url()} ${away}`)).toMatchObject({
+      'quorum.majority': { severity: 'error', found: expect.stringContaining('a new quorum needs all') },
+    })
+    const { files } = await quorumOfFiles()
+    expect(await wrongWith(`quorum: sqlite:${files[0]} sqlite:${files[1]} ${away}`)).toMatchObject({
       'member-3.redis.server': { severity: 'error' },
       'quorum.majority': { severity: 'warning', found: '2 of 3 members answer' },
     })

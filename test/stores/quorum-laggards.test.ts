@@ -3,15 +3,17 @@ import { quorumStore } from 'alonce/quorum'
 import { type Rows, unanswered } from 'alonce/rows'
 import { expect, test } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
+import { founded } from '../support/founded.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
 /** Three members that serve their requests in order, each in its time. */
-function stage(requestMs: readonly [number, number, number]) {
+async function stage(requestMs: readonly [number, number, number]) {
   const world = new World()
   const runtime = world.client()
-  const members = requestMs.map((ms) => {
-    const database = new MemoryRows(() => world.now)
+  const databases = await founded(requestMs.map(() => new MemoryRows(() => world.now)))
+  const members = databases.map((database, at) => {
+    const ms = requestMs[at] as number
     const client = { freeAtMs: 0, is: 'up' as 'up' | 'down' | 'silent', hangsFor: '' }
     const queued = async <T>(key: string, request: () => Promise<T>): Promise<T> => {
       if (client.is === 'down') throw unanswered('member', new Error('connect ECONNREFUSED'), false)
@@ -40,7 +42,7 @@ function stage(requestMs: readonly [number, number, number]) {
 }
 
 test('I11 L1 a member that was slower than a busy spell is of use when another fails', async () => {
-  const { world, runtime, store, a, told, onEvent, pay } = stage([1, 1, 40])
+  const { world, runtime, store, a, told, onEvent, pay } = await stage([1, 1, 40])
   for (let key = 0; key < 1500; key++) {
     void pay(key)
     await world.advance(25)
@@ -55,7 +57,7 @@ test('I11 L1 a member that was slower than a busy spell is of use when another f
 })
 
 test('I11 so is one whose client has never settled what it lost', async () => {
-  const { world, a, c, pay } = stage([1, 1, 1])
+  const { world, a, c, pay } = await stage([1, 1, 1])
   c.is = 'silent'
   for (let key = 0; key < 10; key++) await world.run(pay(key, 500))
   c.is = 'up'
@@ -64,7 +66,7 @@ test('I11 so is one whose client has never settled what it lost', async () => {
 })
 
 test('L1 a member that hangs for one key is not spared while the majority needs it', async () => {
-  const { world, runtime, store, a, c, told, onEvent } = stage([1, 1, 1])
+  const { world, runtime, store, a, c, told, onEvent } = await stage([1, 1, 1])
   a.is = 'down'
   c.hangsFor = 'lock/hung'
   void withLock({ store, key: 'held', onEvent }, () => sleep(runtime.timer, 100_000))

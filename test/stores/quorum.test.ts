@@ -17,6 +17,7 @@ import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { MAX_LATE_MS, type Row, type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
 import { sqliteRows } from '../../lib/stores/sqlite.ts'
 import { type Server, startPostgres, startRedis } from '../../scripts/servers.ts'
+import { founded } from '../support/founded.ts'
 import { problems, Recorder } from '../support/history.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 import { PATIENCE_MS } from '../support/patience.ts'
@@ -24,7 +25,7 @@ import { serverMissing } from '../support/servers.ts'
 import { World } from '../support/world.ts'
 
 const DAY_MS = 86_400_000
-const three = (now = Date.now): MemoryRows[] => ['a', 'b', 'c'].map((name) => new MemoryRows(now, name))
+const three = (now = Date.now) => founded([new MemoryRows(now, 'a'), new MemoryRows(now, 'b'), new MemoryRows(now, 'c')])
 const row = (version: number, more: Partial<Row> = {}): Row => ({ version, body: `of ${version}`, purgeAtMs: undefined, ...more })
 
 /** Whatever it is asked, it fails like this. */
@@ -79,7 +80,7 @@ describe('requests to the databases', () => {
   test('a reader that meets a change half way writes nothing: with one member lost, each promise would void the owner’s round', async () => {
     const world = new World()
     const runtime = world.client()
-    const [a, b] = ['a', 'b'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows]
+    const [a, b] = await three(() => world.now)
     const owner = quorumRows([a, far(b, runtime), down('c')], { runtime })
     const reader = quorumRows([far(a, runtime), b, down('c')], { runtime })
     const first = row(world.now)
@@ -94,7 +95,7 @@ describe('requests to the databases', () => {
   test('nor does one whose near members disagree for good, as when one is full: it waits for the far one', async () => {
     const world = new World()
     const runtime = world.client()
-    const [a, b, c] = ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows, MemoryRows]
+    const [a, b, c] = await three(() => world.now)
     const members = [a, { ...down('b'), load: (key: string) => b.load(key) }, far(c, runtime)]
     const first = row(world.now)
     await world.run(quorumRows(members, { runtime }).swap('k', undefined, { ...first, untilMs: EVER }))
@@ -109,11 +110,11 @@ describe('requests to the databases', () => {
   ])('and for one that is %i ms away, %s', async (oneWayMs, when) => {
     const world = new World()
     const runtime = world.client()
-    const [a, b, c] = ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows, MemoryRows]
+    const [a, b, c] = await three(() => world.now)
     await world.run(quorumRows([a, down('b'), c], { runtime }).swap('k', undefined, { ...row(world.now), untilMs: EVER }))
     const rows = quorumRows([a, { ...down('b'), load: (key) => b.load(key) }, far(c, runtime, oneWayMs)], { runtime })
     if (when !== 'at once') await world.run(rows.load('another'))
-    await world.advance(1000)
+    await world.advance(2000)
     const writes = vi.spyOn(a, 'swap')
     expect((await world.run(rows.load('k'))).row).toBeDefined()
     expect(writes).not.toHaveBeenCalled()
@@ -122,7 +123,7 @@ describe('requests to the databases', () => {
   test('beside a full member, the look after a pause waits for the far one: no round is sent that it must refuse', async () => {
     const world = new World()
     const runtime = world.client()
-    const [a, b, c] = three(() => world.now) as [MemoryRows, MemoryRows, MemoryRows]
+    const [a, b, c] = await three(() => world.now)
     const full = { ...down('b'), load: (key: string) => b.load(key) }
     const first = row(world.now)
     await world.run(quorumRows([a, full, c], { runtime }).swap('k', undefined, { ...first, untilMs: EVER }))
@@ -147,9 +148,9 @@ describe('requests to the databases', () => {
   test('for one that hangs it waits half a second, however long a request may take, and a list not at all', async () => {
     const world = new World()
     const runtime = world.client()
-    const [a, b, c] = ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows, MemoryRows]
+    const [a, b, c] = await three(() => world.now)
     const before = quorumRows([a, down('b'), c], { runtime })
-    for (const key of ['read', 'listed']) await world.run(before.swap(key, undefined, { ...row(world.now), untilMs: EVER }))
+    for (const key of ['read', 'lock/listed']) await world.run(before.swap(key, undefined, { ...row(world.now), untilMs: EVER }))
     const hang = () => new Promise<never>(() => undefined)
     const rows = quorumRows([a, b, { name: 'c', load: hang, swap: hang }], { runtime, requestTimeoutMs: 5000 })
     const tookMs = async (work: Promise<unknown> | undefined, sinceMs = world.now) => {
@@ -157,10 +158,10 @@ describe('requests to the databases', () => {
       return world.now - sinceMs
     }
     expect(await tookMs(rows.load('read'))).toBeLessThan(600)
-    expect(await tookMs(rows.list?.({ prefix: 'listed', from: undefined, most: 10 }))).toBeLessThan(100)
+    expect(await tookMs(rows.list?.({ prefix: 'lock/listed', from: undefined, most: 10 }))).toBeLessThan(100)
   })
 
-  test('six to acquire, three to renew, to release and to replay, nine for a first guarded call', async () => {
+  test('nine to acquire, three to renew, to release and to replay, twelve for a first guarded call', async () => {
     // In virtual time: a renewal in the millisecond of its grant may have nothing to write, and reads first.
     const world = new World()
     const members = ['a', 'b', 'c'].map((name) => counted(new MemoryRows(() => world.now, name)))
@@ -177,16 +178,17 @@ describe('requests to the databases', () => {
     await world.advance(1000)
     expect(await costOf(() => lock.renew())).toBe(3)
     expect(await costOf(() => lock.release())).toBe(3)
-    expect(await costOf(() => acquireLock({ store, key: 'b' }))).toBe(6)
+    expect(await costOf(() => acquireLock({ store, key: 'b' }))).toBe(9)
+    expect(await costOf(() => acquireLock({ store: another, key: 'a' }))).toBe(9)
     const charge = (from: typeof store) => () => withIdempotency({ store: from, operation: 'charge', key: 'p1' }, () => 'charged')
-    expect(await costOf(charge(store))).toBe(9)
+    expect(await costOf(charge(store))).toBe(12)
     expect(await costOf(charge(another))).toBe(3)
   })
 })
 
 describe('members that fail', () => {
   test('one of three may be down; with two down nothing is promised', async () => {
-    const [a, b] = three() as [MemoryRows, MemoryRows]
+    const [a, b] = await three()
     const store = quorumStore([a, down('b'), b])
     expect(await withLock({ store, key: 'k' }, () => 'done')).toBe('done')
     const alone = quorumStore([a, down('b'), down('c')], { totalTimeoutMs: 100, requestTimeoutMs: 50 })
@@ -195,11 +197,12 @@ describe('members that fail', () => {
   })
 
   /** Three members in virtual time, as one site sees them. `lagMs`: how long a member takes for a body of that length. */
-  function site(lagMs: (member: number, chars: number) => number, change = (rows: Rows, _member: number) => rows) {
+  async function site(lagMs: (member: number, chars: number) => number, change = (rows: Rows, _member: number) => rows) {
     const world = new World()
     const runtime = world.client()
-    const members = ['a', 'b', 'c'].map((name, index): Rows => {
-      const rows = change(new MemoryRows(() => world.now, name), index)
+    const members = (await three(() => world.now)).map((database, index): Rows => {
+      const { name } = database
+      const rows = change(database, index)
       return {
         name,
         load: (key) => sleep(runtime.timer, lagMs(index, 0)).then(() => rows.load(key)),
@@ -221,7 +224,7 @@ describe('members that fail', () => {
       load: (key) => rows.load(key),
       swap: async (key) => ({ ...(await rows.load(key)), applied: false }),
     })
-    const { world, store } = site(
+    const { world, store } = await site(
       (member) => (member === 2 ? 150 : 1),
       (rows, member) => (member === 0 ? locked(rows) : rows),
     )
@@ -240,7 +243,7 @@ describe('members that fail', () => {
     'I40 with two members behind a line of 8 Mbit/s, a result of %i bytes is %s, and nothing runs again',
     async (bytes, told) => {
       const sending = new EventEmitter()
-      const { world, store } = site((member, chars) => {
+      const { world, store } = await site((member, chars) => {
         sending.emit('request')
         return member === 0 ? 1 : 80 + chars / 1000
       })
@@ -263,7 +266,7 @@ describe('members that fail', () => {
   )
 
   test('a member that hangs costs no time-out', async () => {
-    const [a, b] = three() as [MemoryRows, MemoryRows]
+    const [a, b] = await three()
     const never = () => new Promise<never>(() => undefined)
     const store = quorumStore([a, { name: 'hanging', load: never, swap: never }, b], { requestTimeoutMs: 60_000 })
     const since = performance.now()
@@ -271,9 +274,9 @@ describe('members that fail', () => {
     expect(performance.now() - since).toBeLessThan(30_000)
   })
 
-  test('a member that was closed has not lost its data', async () => {
+  test('a member that was closed is told of', async () => {
     const warning = vi.spyOn(process, 'emitWarning').mockReturnValue()
-    const [a, b] = three() as [MemoryRows, MemoryRows]
+    const [a, b] = await three()
     const closed = sqliteRows({ path: ':memory:' })
     await closed.load('k')
     closed.close()
@@ -284,13 +287,11 @@ describe('members that fail', () => {
 
   test('what somebody has to mend is told: once by a warning, and by the error where a majority has it', async () => {
     const warning = vi.spyOn(process, 'emitWarning').mockReturnValue()
-    const [a, b] = three() as [MemoryRows, MemoryRows]
+    const [a, b] = await three()
     const missing = failing('postgres', new AlonceError('STORE_NOT_FOUND', 'There is no table "alonce".'))
     const store = quorumStore([a, missing, b])
     for (const key of ['k', 'l']) await withLock({ store, key }, () => undefined)
-    const told = expect.stringMatching(
-      /^alonce: the quorum has to do without postgres: .* lost its data.* There is no table "alonce".$/,
-    )
+    const told = expect.stringMatching(/^alonce: the quorum has to do without postgres: There is no table "alonce".$/)
     expect(warning.mock.calls).toEqual([[told]])
     const denied = failing('redis', new AlonceError('STORE_DENIED', 'NOAUTH'))
     await expect(quorumRows([a, missing, denied]).load('k')).rejects.toMatchObject({ code: 'STORE_NOT_FOUND' })
@@ -301,7 +302,7 @@ describe('members that fail', () => {
     async (code) => {
       vi.spyOn(process, 'emitWarning').mockReturnValue()
       const damaged = failing('sqlite', new AlonceError('STORE_SCHEMA', 'The file is not a database.'))
-      const [a, b] = three() as [MemoryRows, MemoryRows]
+      const [a, b] = await three()
       const away = failing('redis', new AlonceError(code, 'Not now.'))
       let refusals = 0
       const now = (): Rows => (refusals-- > 0 ? away : b)
@@ -328,7 +329,7 @@ describe('members that fail', () => {
       vi.spyOn(process, 'emitWarning').mockReturnValue()
       const world = new World()
       const runtime = world.client()
-      const [a, b] = ['a', 'b'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows]
+      const [a, b] = await three(() => world.now)
       let stall: Promise<void> | undefined
       const stalling: Rows = {
         name: 'b',
@@ -354,7 +355,7 @@ describe('members that fail', () => {
   test('L8 beside a member that is denied, another restarts: a release is sent again', async () => {
     vi.spyOn(process, 'emitWarning').mockReturnValue()
     const world = new World()
-    const [a, b] = ['a', 'b'].map((name) => new MemoryRows(() => world.now, name)) as [MemoryRows, MemoryRows]
+    const [a, b] = await three(() => world.now)
     let backAtMs = 0
     const now = (): Rows => (world.now < backAtMs ? down('b') : b)
     const restarting: Rows = { name: 'b', load: (key) => now().load(key), swap: (...swap) => now().swap(...swap) }
@@ -368,14 +369,14 @@ describe('members that fail', () => {
   })
 
   test('a member that is used as a store by itself says that it may be one, and not that Alonce is too old', async () => {
-    const members = three()
+    const members = await three()
     await withLock({ store: quorumStore(members), key: 'k' }, () => undefined)
     await expect(rowStore(members[0] as Rows).read(lockKey('k'))).rejects.toThrow('a member of a quorum')
   })
 
   test('a table that another store writes to is refused, not misread', async () => {
     vi.spyOn(process, 'emitWarning').mockReturnValue()
-    const members = three()
+    const members = await three()
     for (const member of members)
       await member.swap('k', undefined, { ...row(Date.now(), { body: '{"schema":1}' }), untilMs: EVER })
     await expect(quorumRows(members).load('k')).rejects.toMatchObject({ code: 'STORE_SCHEMA' })
@@ -384,7 +385,7 @@ describe('members that fail', () => {
 
 describe('the port', () => {
   test('an insert that was on its way for an hour is refused', async () => {
-    const rows = quorumRows(three())
+    const rows = quorumRows(await three())
     expect(await rows.swap('k', undefined, { ...row(Date.now() - MAX_LATE_MS - 1000), untilMs: EVER })).toMatchObject({
       applied: false,
       row: undefined,
@@ -432,7 +433,7 @@ describe('the port', () => {
   })
 
   test('a key is listed though a reader has brought it to a member whose turn is over', async () => {
-    const [a, b, c] = three() as [MemoryRows, MemoryRows, MemoryRows]
+    const [a, b, c] = await three()
     await quorumRows([down('a'), b, c]).swap('lock/1', undefined, { ...row(Date.now()), untilMs: EVER })
     const rows = quorumRows([a, down('b'), c])
     const first = await rows.list?.({ prefix: '', from: undefined, most: 9 })
@@ -443,14 +444,15 @@ describe('the port', () => {
 
   test('a key that nobody writes meanwhile is listed once', async () => {
     let aheadMs = 0
-    const members = three(() => Date.now() + aheadMs)
+    const members = await three(() => Date.now() + aheadMs)
     await quorumRows(members).swap('lock/1', undefined, { ...row(Date.now()), untilMs: EVER })
     aheadMs = 60_000
     expect(await keysOf(quorumRows(members))).toEqual(['lock/1'])
   })
 
   test('all keys are listed, also those that one member has missed', async () => {
-    const [a, b, c] = ['a', 'b', 'c'].map((): Rows => sqliteRows({ path: ':memory:' })) as [Rows, Rows, Rows]
+    const file = (): Rows => sqliteRows({ path: ':memory:' })
+    const [a, b, c] = await founded([file(), file(), file()])
     await quorumRows([down('a'), b, c]).swap('lock/1', undefined, { ...row(Date.now()), untilMs: EVER })
     await quorumRows([a, b, down('c')]).swap('lock/2', undefined, { ...row(Date.now()), untilMs: EVER })
     await quorumRows([a, b, c]).swap('once/3', undefined, { ...row(Date.now()), untilMs: EVER })
@@ -468,8 +470,8 @@ describe('the port', () => {
     })
   })
 
-  test('wrong members and options are refused at once', () => {
-    const [a, b, c] = three() as [MemoryRows, MemoryRows, MemoryRows]
+  test('wrong members and options are refused at once', async () => {
+    const [a, b, c] = await three()
     const refused = (option: string) => expect.objectContaining({ code: 'CONFIG_INVALID', option })
     expect(() => quorumStore([a, b])).toThrow(refused('members'))
     expect(() => quorumStore([a, b, { ...down('c'), maxRetainMs: 1e9 }])).toThrow(refused('members'))

@@ -9,6 +9,7 @@ import { onceKey } from '../../lib/idempotency/key.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
 import { type Runtime, sleep } from '../../lib/runtime.ts'
+import { founded } from '../support/founded.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
@@ -202,8 +203,8 @@ test('I33 nor is it one for another store on the same client', async () => {
 test('I33 a quorum’s key on which others always come first is no outage; a silent majority is', async () => {
   const world = new World()
   let isAway = false
-  const members = [...'abc'].map((name): Rows => {
-    const rows = new MemoryRows(() => world.now)
+  const members = (await founded([...'abc'].map((name) => new MemoryRows(() => world.now, name)))).map((rows): Rows => {
+    const { name } = rows
     const load: Rows['load'] = (key) => (isAway && name !== 'a' ? new Promise(() => undefined) : rows.load(key))
     return { name, load, swap: async (key) => ({ ...(await load(key)), applied: false }) }
   })

@@ -3,13 +3,13 @@ import { isAlonceError } from '../../errors.ts'
 import type { Interval } from '../../records/time.ts'
 import { systemClock } from '../../runtime.ts'
 import type { Database } from '../../stores/databases.ts'
-import { EMPTIED } from '../../stores/quorum/hear.ts'
-import { isRegister } from '../../stores/quorum/register.ts'
+import { EMPTIED, IDENTITY_KEY, identityOf, type Shown, whyNoVote } from '../../stores/quorum/identity.ts'
+import { isRecordKey, isRegister } from '../../stores/quorum/register.ts'
 import { type ListedRows, withoutArguments } from '../../stores/rows/rows.ts'
 import { nameIn } from '../../stores/sqlite-rows.ts'
 import type { Finding } from '../backend.ts'
 import { durationText, megabytes } from '../format.ts'
-import { isOwn, pagesOf } from './pages.ts'
+import { pagesOf } from './pages.ts'
 import { poolerFindings } from './pooler.ts'
 import { CREATE_TABLE, postgresFindings } from './postgres.ts'
 import { redisFindings } from './redis.ts'
@@ -46,25 +46,27 @@ async function findingsOrFailure(database: Single): Promise<readonly Finding[]> 
 /** Each member by itself, and then what they are together. */
 async function quorumFindings(members: readonly Database[]): Promise<readonly Finding[]> {
   const each: (readonly Finding[])[] = []
-  const samples: Sample[] = []
   // In turn: the check of a large file of SQLite blocks the process, and the others' connections would time out.
   for (const member of members) {
     const own = await diagnose(member)
     const isAway = own.some(({ check, severity }) => check.endsWith('.server') && severity === 'error')
-    samples.push(isAway ? { rows: [], isAll: false } : await sampleOf(member))
-    each.push([...own, ...sharedAddress(member, members)])
+    each.push([...own, ...sharedAddress(member, members), ...(isAway ? [] : foreignRows(await sampleOf(member)))])
   }
-  const about = samples.flatMap((sample, index) =>
-    [...(each[index] ?? []), ...foreignRows(sample), ...lackOfRows(sample, samples)].map((finding) => ({
+  const shown = await Promise.all(members.map(({ rows }) => identityOf(rows).catch(() => undefined)))
+  const faults = whyNoVote(shown)
+  const about = each.flatMap((findings, index) =>
+    [...findings, ...identityFindings(faults[index])].map((finding) => ({
       ...finding,
       check: `member-${index + 1}.${finding.check}`,
-      ...(finding.remedy === CREATE_TABLE && { remedy: `For a new quorum: alonce table create. ${EMPTIED}` }),
+      ...(finding.remedy === CREATE_TABLE && { remedy: `Run: alonce table create. ${EMPTIED}` }),
     })),
   )
-  const answers = await Promise.allSettled(members.map(({ rows }) => rows.load(PROBE)))
-  const times = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value.now] : []))
-  return [...about, majorityFinding(times.length, members.length), spreadFinding(times)]
+  const times = shown.flatMap((one) => (one ? [one.seen.now] : []))
+  return [...about, majorityFinding(shown, faults), spreadFinding(times)]
 }
+
+const identityFindings = (fault: Error | undefined): readonly Finding[] =>
+  fault ? [{ check: 'identity', severity: 'error', found: fault.message }] : []
 
 /** Few, because a row has the whole result. */
 const SAMPLE_ROWS = 20
@@ -73,43 +75,33 @@ const SAMPLE_SCAN = 200
 
 interface Sample {
   readonly rows: ListedRows['rows']
-  readonly isAll: boolean
   /** Among its keys are some that are no rows. */
   readonly isShared?: boolean
 }
 
 async function sampleOf(member: Database): Promise<Sample> {
   let rows: Sample['rows'] = []
-  let isAll = false
   try {
     for await (const page of pagesOf(member.rows, { scanLimit: SAMPLE_SCAN }, SAMPLE_ROWS)) {
-      isAll = page.next === undefined
-      rows = rows.concat(page.rows)
+      rows = rows.concat(page.rows.filter(({ key }) => key !== IDENTITY_KEY))
       if (rows.length >= SAMPLE_ROWS) break
     }
   } catch (error) {
     // Why a member does not answer has been said.
-    return { rows, isAll, isShared: member.kind === 'redis' && isAlonceError(error, 'STORE_SCHEMA') }
+    return { rows, isShared: member.kind === 'redis' && isAlonceError(error, 'STORE_SCHEMA') }
   }
-  return { rows, isAll }
+  return { rows }
 }
 
-export const IF_EMPTY: string = `Name it as the applications do: its file, database, ?prefix= or ?table=. ${EMPTIED}`
-
-function lackOfRows({ rows, isAll }: Sample, all: readonly Sample[]): readonly Finding[] {
-  if (!isAll || rows.length > 0 || !all.some((other) => other.rows.some(isRegister))) return []
-  return [{ check: 'rows', severity: 'warning', found: 'it has no records, and others have', remedy: IF_EMPTY }]
-}
-
-export const SHORT_PREFIX = 'its prefix is the beginning of another one, which has records'
-export const WHOLE_PREFIX =
-  'Give ?prefix= as a whole: the keyPrefix of the applications’ client, and then the prefix of their store.'
+const SHORT_PREFIX = 'its prefix is the beginning of another one, which has records'
+const WHOLE_PREFIX = 'Give ?prefix= as a whole: the keyPrefix of the applications’ client, and then the prefix of their store.'
 
 function foreignRows({ rows, isShared }: Sample): readonly Finding[] {
   if (isShared)
     return [{ check: 'rows', severity: 'warning', found: 'keys under its prefix are no records', remedy: WHOLE_PREFIX }]
-  if (rows.filter(isOwn).every(isRegister))
-    return rows.every(isOwn) ? [] : [{ check: 'rows', severity: 'warning', found: SHORT_PREFIX, remedy: WHOLE_PREFIX }]
+  const own = rows.filter(({ key }) => isRecordKey(key))
+  if (own.every(isRegister))
+    return own.length === rows.length ? [] : [{ check: 'rows', severity: 'warning', found: SHORT_PREFIX, remedy: WHOLE_PREFIX }]
   return [
     {
       check: 'rows',
@@ -132,10 +124,14 @@ function sharedAddress(member: Database, members: readonly Database[]): readonly
   return [{ check: 'address', severity: 'note', found, remedy }]
 }
 
-function majorityFinding(answered: number, members: number): Finding {
+function majorityFinding(shown: readonly (Shown | undefined)[], faults: readonly unknown[]): Finding {
   const check = 'quorum.majority'
-  const found = `${answered} of ${members} members answer`
+  const members = shown.length
+  const answered = shown.filter((one, seat) => one && !faults[seat]).length
+  const found = `${answered} of ${members} members ${faults.some(Boolean) ? 'answer and have a vote' : 'answer'}`
   if (answered === members) return { check, severity: 'ok', found }
+  if (answered > members / 2 && !shown.some((one) => one?.roster))
+    return { check, severity: 'error', found: `${found}, and a new quorum needs all of them once`, remedy: 'Start the others.' }
   if (answered > members / 2)
     return { check, severity: 'warning', found, remedy: 'Bring the others back with their data: the next failure may stop it.' }
   return {

@@ -20,6 +20,3 @@ export async function* pagesOf(
     from = page.next
   } while (from !== undefined && left > 0)
 }
-
-/** Under the prefix `shop:`, Redis also lists the rows of `shop:alonce:`. */
-export const isOwn = ({ key }: { readonly key: string }): boolean => /^(lock|once)\//.test(key)

@@ -9,7 +9,7 @@ type Postgres = Extract<Database, { readonly kind: 'postgres' }>
 
 export const postgresMigration = ({ table }: Postgres): string => postgresTable(table)
 
-export async function hasPostgresTable({ client, table = 'alonce' }: Postgres): Promise<boolean> {
+async function hasPostgresTable({ client, table = 'alonce' }: Postgres): Promise<boolean> {
   const [found] = await askOf(client)('SELECT to_regclass($1)::text AS name', [table]).catch((error) =>
     Promise.reject(failure(error)),
   )

@@ -8,6 +8,8 @@ export interface Question<A> {
   enough(answers: readonly A[]): boolean
   /** How long to wait for a majority, in milliseconds. */
   readonly timeoutMs: number
+  /** Asked when that time is over. If a member is at the second of two requests, all get the time once more. */
+  isHalfway?(): boolean
   /** The least that the others get once a majority has answered: a Redis is faster than a PostgreSQL that waits for its disk. */
   readonly patienceMs: number
   /** Counts as the time that the majority has taken, if it is longer. */
@@ -38,7 +40,7 @@ export function hear<A>(asked: readonly Promise<A>[], question: Question<A>, { c
     }
     let cancel = timer.after(timeoutMs, () => {
       // That the process stood still says nothing of the members: they get their time once more.
-      if (clock.monotonic() - sinceMs > timeoutMs + HELD_UP_MS) cancel = timer.after(timeoutMs, done)
+      if (clock.monotonic() - sinceMs > timeoutMs + HELD_UP_MS || question.isHalfway?.()) cancel = timer.after(timeoutMs, done)
       else done()
     })
     const look = (): void => {
@@ -79,6 +81,3 @@ export const isFault = (error: unknown): error is AlonceError => isAlonceError(e
 /** One member's fault need not last for the quorum: another may come back. So a result is sent again. */
 export const passing = ({ code, message, cause, key, option, maybeApplied }: AlonceError): AlonceError =>
   new AlonceError(code, message, { cause, key, option, maybeApplied, retryAfterMs: 1000 })
-
-export const EMPTIED =
-  'A member that has lost its data must not vote yet, or payments may run twice: read "When a member has lost its data" in the guide to quorums.'

@@ -22,6 +22,9 @@ export const rowOf = ({ promised = 0, accepted, seat, value }: Register, purgeAt
   body: `${JSON.stringify({ accepted, seat, version: value?.version, purgeAtMs: value?.purgeAtMs })}\n${value?.body ?? ''}`,
 })
 
+/** A member also lists its identity, and under the prefix `shop:` Redis lists the rows of `shop:alonce:`. */
+export const isRecordKey = (key: string): boolean => /^(lock|once)\//.test(key)
+
 /** A record's own text has one line. */
 export const isRegister = ({ body }: Row): boolean => body.includes('\n')
 

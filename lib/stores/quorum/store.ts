@@ -1,5 +1,5 @@
 import { refuseUnknown, wholeNumber } from '../../check.ts'
-import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
+import { configInvalid } from '../../errors.ts'
 import { emitWarning } from '../../events.ts'
 import { DAY_MS } from '../../records/time.ts'
 import { type Runtime, systemRuntime } from '../../runtime.ts'
@@ -18,9 +18,11 @@ import {
 } from '../rows/rows.ts'
 import { type Observation, readClock, ServerClock } from '../server-clock.ts'
 import type { Store } from '../store.ts'
-import { EMPTIED, isFault } from './hear.ts'
+import { isFault } from './hear.ts'
 import { sparingLaggards } from './laggards.ts'
-import { type Ages, Proposer, type Quorum } from './paxos.ts'
+import { Proposer, type Quorum } from './paxos.ts'
+import { isRecordKey } from './register.ts'
+import { identified } from './roster.ts'
 
 export interface QuorumOptions {
   /**
@@ -44,7 +46,8 @@ export interface QuorumStoreOptions extends QuorumOptions {
 
 /**
  * A store on several databases, which goes on while a majority of them answers. All processes must reach the very same ones: with a
- * file or a `localhost` that each has of its own, two majorities need not meet, and both run.
+ * file or a `localhost` that each has of its own, two majorities need not meet, and both run. The first call on a new quorum
+ * needs all members: it gives each an identity. One that can't show it later has no vote, until `admitMembers` gives it back.
  *
  * @example
  * const store = quorumStore([postgresRows({ client: berlin }), postgresRows({ client: paris }), redisRows({ client: rome })])
@@ -71,38 +74,22 @@ export function quorumRows(members: readonly Rows[], options: QuorumOptions = {}
   wholeNumber('requestTimeoutMs', requestTimeoutMs, [10, 60_000])
   checkMembers(members)
   const ages = { keepMs: keepMs ?? Number.POSITIVE_INFINITY, graceMs: DAY_MS, ballotMs: MAX_LATE_MS }
-  const { members: spared, slowestMs } = sparingLaggards(members.map(watched), requestTimeoutMs, runtime.clock)
-  return new QuorumRows(spared, { requestTimeoutMs, runtime, ages }, slowestMs)
+  const { members: voters, isHalfway } = identified(members, { requestTimeoutMs, runtime })
+  const { members: spared, slowestMs } = sparingLaggards(voters.map(watched), requestTimeoutMs, runtime.clock)
+  return new QuorumRows(spared, { requestTimeoutMs, runtime, ages, isHalfway }, slowestMs)
 }
-
-const missingMember = ({ code, message, cause }: AlonceError): AlonceError =>
-  new AlonceError(code, `${EMPTIED} Only for a new quorum: ${message}`, { cause })
 
 /** The others hide that a member is misconfigured, until one of them fails too: so this is said once. */
 function watched(member: Rows): Rows {
   let isTold = false
-  const tell = (thrown: unknown): never => {
-    // Not a database of SQLite that this process has closed.
-    const isMissing = isAlonceError(thrown, 'STORE_NOT_FOUND') && Object(thrown.cause).code !== 'ERR_INVALID_STATE'
-    const error = isMissing ? missingMember(thrown) : thrown
+  const tell = (error: unknown): never => {
     if (isFault(error) && !isTold) {
       isTold = true
       emitWarning(`alonce: the quorum has to do without ${member.name}: ${error.message}`)
     }
     throw error
   }
-  return {
-    name: member.name,
-    maxBodyBytes: member.maxBodyBytes,
-    maxResultBytes: member.maxResultBytes,
-    isSynchronous: member.isSynchronous,
-    queue: member.queue,
-    load: (key) => member.load(key).catch(tell),
-    swap: (...swap) => member.swap(...swap).catch(tell),
-    ...(member.purge && { purge: member.purge.bind(member) }),
-    watch: (watcher) => member.watch?.(watcher),
-    ...(member.list && { list: member.list.bind(member) }),
-  }
+  return { ...member, load: (key) => member.load(key).catch(tell), swap: (...swap) => member.swap(...swap).catch(tell) }
 }
 
 function checkMembers(members: readonly Rows[]): void {
@@ -172,7 +159,7 @@ export class QuorumRows implements Rows {
 
   constructor(
     members: readonly Rows[],
-    options: { requestTimeoutMs: number; runtime: Runtime; ages: Ages },
+    options: Pick<Quorum, 'requestTimeoutMs' | 'runtime' | 'ages' | 'isHalfway'>,
     slowestMs: () => number = () => 0,
   ) {
     this.#slowestMs = slowestMs
@@ -247,7 +234,7 @@ export class QuorumRows implements Rows {
     if (!page && failed.push(at) > members.length - majority)
       throw unanswered(this.name, new Error('No majority lists its rows'), false)
     const keys = await Promise.all(
-      (page?.rows ?? []).map(async ({ key }) => ((await wasInOneOf(listed, key, beganMs)) ? [] : [key])),
+      (page?.rows ?? []).map(async ({ key }) => (!isRecordKey(key) || (await wasInOneOf(listed, key, beganMs)) ? [] : [key])),
     )
     const seen = await Promise.all(
       keys.flat().map(async (key) => ({ key, ...(await this.#load(key, (proposer) => proposer.read())) })),

@@ -4,6 +4,7 @@ import { quorumRows } from '../../../lib/stores/quorum/store.ts'
 import { rowStore } from '../../../lib/stores/rows/row-store.ts'
 import { type Rows, unanswered } from '../../../lib/stores/rows/rows.ts'
 import type { Store } from '../../../lib/stores/store.ts'
+import { founded } from '../../support/founded.ts'
 import { MemoryRows } from '../../support/memory-rows.ts'
 import { SeededRandom } from '../random.ts'
 
@@ -39,6 +40,7 @@ class LeaseWorld {
   }
 
   async overlaps(join: Join): Promise<boolean> {
+    await founded(this.#databases)
     const [holder, other] = [this.#client(join), this.#client(join)]
     const held = await holder.execute({ type: 'lock.acquire', key: KEY, owner: 'holder', leaseMs: LEASE_MS })
     if (held.outcome !== 'acquired') throw new Error(`The first acquire: ${held.outcome}`)

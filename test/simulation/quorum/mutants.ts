@@ -2,6 +2,7 @@ import type { Mutant } from '../../mutants/mutant.ts'
 
 const paxos = 'stores/quorum/paxos.ts'
 const store = 'stores/quorum/store.ts'
+const roster = 'stores/quorum/roster.ts'
 const world = '../test/simulation/quorum/world.ts'
 
 /**
@@ -36,8 +37,8 @@ export const quorumMutants: readonly Mutant[] = [
   {
     name: 'accepts under a smaller ballot than was promised',
     file: paxos,
-    find: 'if (this.promised > ballot) return this.read()',
-    replace: 'if (this.promised > ballot) await this.read()',
+    find: '|| this.promised > ballot) return this.read()',
+    replace: '|| this.promised > ballot) await this.read()',
   },
   {
     name: 'takes what members once said for an answer',
@@ -94,7 +95,25 @@ export const quorumMutants: readonly Mutant[] = [
     replace: 'if (!clock.known) await',
   },
   {
-    name: 'a database that has lost its data comes back at once',
+    name: 'believes any member that it has no row',
+    file: roster,
+    find: 'if (isBlank(seen.row))',
+    replace: 'if (!seen)',
+  },
+  {
+    name: 'takes a first promise from any member',
+    file: roster,
+    find: 'if (!isBlank(answer.applied === true ? next : answer.row)) return answer',
+    replace: 'if (answer) return answer',
+  },
+  {
+    name: 'makes a row with a value',
+    file: paxos,
+    find: 'if (this.promised === 0) await this.prepare(ballot)\n    if (this.promised === 0 || ',
+    replace: 'if (',
+  },
+  {
+    name: 'a database that has lost its data is admitted at once',
     file: world,
     find: 'const OUT_MS = AGES.keepMs + 2 * AGES.ballotMs',
     replace: 'const OUT_MS = 50',

@@ -97,7 +97,7 @@ const FOUND_SOON: readonly string[] = [
   'accepts under a smaller ballot than was promised',
   'takes what members once said for an answer',
   'forgets a value only when its row is deleted',
-  'a database that has lost its data comes back at once',
+  'a database that has lost its data is admitted at once',
 ]
 
 describe('planted mistakes', () => {

@@ -1,4 +1,6 @@
 import { isAlonceError } from '../../../lib/errors.ts'
+import { IDENTITY_KEY } from '../../../lib/stores/quorum/identity.ts'
+import { identified } from '../../../lib/stores/quorum/roster.ts'
 import { QuorumRows } from '../../../lib/stores/quorum/store.ts'
 import { type Row, type Rows, type Swapped, unanswered } from '../../../lib/stores/rows/rows.ts'
 import { EVER, MemoryRows } from '../../support/memory-rows.ts'
@@ -12,8 +14,10 @@ import { type Mishaps, SimulatedProcess } from './process.ts'
 const AGES = { keepMs: 1500, graceMs: 1200, ballotMs: 400 }
 /** How far the clocks of the databases are from the true time, at most. Two may differ by `graceMs - ballotMs`. */
 const MAX_OFFSET_MS = 150
-/** A database that has lost its data comes back empty after this time, when all that it had promised and accepted is forgotten. */
+/** A database that has lost its data is admitted after this time, when all that it had promised and accepted is forgotten. */
 const OUT_MS = AGES.keepMs + 2 * AGES.ballotMs
+/** Until it answers again, empty. */
+const RESTART_MS = 5
 const REQUEST_TIMEOUT_MS = 100
 /** A value lasts so long by everybody's clock. */
 const SURE_MS = AGES.keepMs - AGES.ballotMs - 2 * MAX_OFFSET_MS
@@ -48,6 +52,8 @@ interface Database {
   readonly name: string
   readonly rows: MemoryRows
   downUntilMs: number
+  /** What was sent before is lost with its connections. */
+  lostAtMs: number
 }
 
 class QuorumWorld {
@@ -61,6 +67,8 @@ class QuorumWorld {
   readonly #mishaps: Mishaps
   /** Who, and what happened to it. */
   readonly #trace: (who: string, what: () => string) => void
+  /** It has lost its data, and is not admitted yet. */
+  #emptied: Database | undefined
   #started = 0
   #atWork = 0
   #writes = 0
@@ -78,7 +86,7 @@ class QuorumWorld {
     this.#databases = Array.from({ length: this.#faults.happens(0.1) ? 5 : 3 }, (_, i) => {
       const offsetMs = this.#faults.between(-MAX_OFFSET_MS, MAX_OFFSET_MS)
       const rows = new MemoryRows(() => Math.floor(this.#scheduler.now + offsetMs), `db${i}`)
-      return { name: rows.name, rows, downUntilMs: 0 }
+      return { name: rows.name, rows, downUntilMs: 0, lostAtMs: 0 }
     })
     for (const { rows } of this.#databases) this.#every([100, 1000], () => void rows.purge(100))
     this.#every([500, 4500], () => this.#stop(this.#faults.between(0, 1500)))
@@ -168,8 +176,8 @@ class QuorumWorld {
     const { name, rows } = database
     const send = <A>(what: string, apply: () => Promise<A>): Promise<A> => {
       const answer = Promise.withResolvers<A>()
-      const arrive = (isHeard: boolean): void => {
-        if (this.#isDown(database)) return
+      const arrive = (isHeard: boolean, sentMs: number): void => {
+        if (this.#isDown(database) || (this.#emptied === database && sentMs < database.lostAtMs)) return
         const applied = apply()
         this.#trace(name, () => `${isHeard ? '' : 'a copy of '}${what}: ${JSON.stringify(rows.peek(KEY))}`)
         if (isHeard && !this.#network.happens(LOSS))
@@ -182,15 +190,16 @@ class QuorumWorld {
           this.#scheduler.after(1, () => process.wake(() => answer.reject(refusal)))
           return
         }
-        if (!this.#network.happens(LOSS)) this.#scheduler.after(this.#delayMs(), () => arrive(true))
+        const { now } = this.#scheduler
+        if (!this.#network.happens(LOSS)) this.#scheduler.after(this.#delayMs(), () => arrive(true, now))
         if (this.#network.happens(REPETITION))
-          this.#scheduler.after(this.#delayMs() + this.#network.between(0, 4000), () => arrive(false))
+          this.#scheduler.after(this.#delayMs() + this.#network.between(0, 4000), () => arrive(false, now))
       })
       return answer.promise
     }
     return {
       name,
-      load: (key) => send('load', () => rows.load(key)),
+      load: (key) => send(`load ${key}`, () => rows.load(key)),
       swap: (key, version, next) => {
         const what = `swap ${version} -> ${next.version} ${next.body.replace('\n', ' ')}`
         const once = (): Promise<Swapped> => send(what, () => rows.swap(key, version, next))
@@ -216,13 +225,21 @@ class QuorumWorld {
   }
 
   #loseData(): void {
-    const database = this.#stop(OUT_MS)
-    if (database)
-      this.#scheduler.after(OUT_MS, () => {
-        this.#trace(database.name, () => 'comes back empty')
-        this.#count('databases that lost their data')
-        database.rows.lose()
-      })
+    // Before that, the quorum is still being founded.
+    if (this.#emptied || !this.#databases.every(({ rows }) => rows.peek(IDENTITY_KEY)?.body.includes('roster'))) return
+    const database = this.#stop(RESTART_MS)
+    if (!database) return
+    const identity = database.rows.peek(IDENTITY_KEY) as Row
+    this.#emptied = database
+    database.lostAtMs = this.#scheduler.now
+    database.rows.lose()
+    this.#trace(database.name, () => 'has lost its data')
+    this.#count('databases that lost their data')
+    this.#scheduler.after(OUT_MS, () => {
+      this.#trace(database.name, () => 'is admitted')
+      this.#emptied = undefined
+      void database.rows.swap(IDENTITY_KEY, undefined, { ...identity, untilMs: EVER })
+    })
   }
 
   #every([least, most]: readonly [number, number], act: () => void): void {
@@ -237,8 +254,11 @@ class QuorumWorld {
   }
 }
 
-const open = ({ members, runtime }: Ports): Rows =>
-  new QuorumRows(members, { runtime, requestTimeoutMs: REQUEST_TIMEOUT_MS, ages: AGES })
+function open({ members, runtime }: Ports): Rows {
+  const options = { runtime, requestTimeoutMs: REQUEST_TIMEOUT_MS }
+  const { members: voters, isHalfway } = identified(members, options)
+  return new QuorumRows(voters, { ...options, ages: AGES, isHalfway })
+}
 
 /** A client library that lost its connection, and sends again: it can't tell whether its first sending was applied. */
 async function twice(send: () => Promise<Swapped>): Promise<Swapped> {
@@ -255,7 +275,7 @@ async function unlessUnavailable<A>(answer: Promise<A>): Promise<A | undefined> 
   try {
     return await answer
   } catch (error) {
-    if (isAlonceError(error, 'STORE_UNAVAILABLE')) return undefined
+    if (isAlonceError(error, 'STORE_UNAVAILABLE') || isAlonceError(error, 'STORE_NOT_FOUND')) return undefined
     throw error
   }
 }

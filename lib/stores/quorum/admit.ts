@@ -1,0 +1,93 @@
+import { refuseUnknown } from '../../check.ts'
+import { AlonceError, configInvalid } from '../../errors.ts'
+import { callHook } from '../../events.ts'
+import type { Rows } from '../rows/rows.ts'
+import {
+  countOn,
+  identityOf,
+  isOn,
+  notOnRoster,
+  type Roster,
+  rosterOf,
+  type Shown,
+  whyNoVote,
+  writeIdentity,
+} from './identity.ts'
+import { isRecordKey } from './register.ts'
+import { type QuorumOptions, quorumRows } from './store.ts'
+
+export interface AdmitOptions extends QuorumOptions {
+  /** Told how many rows have been read so far. */
+  readonly onProgress?: ((rows: number) => void) | undefined
+}
+
+export interface Admitted {
+  /** Their places in the list, counted from 1. Empty if every member had its vote. */
+  readonly members: readonly number[]
+  /** How many rows of the other members were read. */
+  readonly rows: number
+}
+
+/** Few, because a row has the whole result. */
+const PAGE_ROWS = 20
+
+/**
+ * Gives their votes back to the members that have lost their data. First it brings every record to a majority of the others.
+ * **Stop all processes before, or wait for `keepMs` and two hours after the loss.** Only the wait will do if a member can't `list`.
+ * Every member must answer. After a failure, call it again.
+ *
+ * @throws AlonceError `CONFIG_INVALID`, `STORE_NOT_FOUND` if no majority has kept its data, and what the members throw
+ */
+export async function admitMembers(members: readonly Rows[], options: AdmitOptions = {}): Promise<Admitted> {
+  refuseUnknown(options, 'admitMembers', ['keepMs', 'requestTimeoutMs', 'runtime', 'onProgress'])
+  const { onProgress, ...ofQuorum } = options
+  const quorum = quorumRows(members, ofQuorum)
+  const all = await Promise.all(members.map(identityOf))
+  const roster = checkedRoster(all)
+  const emptied = all.filter((shown) => !isOn(roster, shown))
+  if (emptied.length === 0) return { members: [], rows: 0 }
+  const others = all.filter((shown) => isOn(roster, shown))
+  if (options.keepMs === undefined && others.some(({ member }) => !member.list))
+    throw configInvalid('members', 'must list their rows, unless the quorum has a keepMs: records would be lost.')
+
+  // A read ends when a majority has the record, and the emptied members are in none.
+  let rows = 0
+  for (const { member } of others) {
+    for await (const keys of keysOf(member)) {
+      await Promise.all(keys.map((key) => quorum.load(key)))
+      rows += keys.length
+      callHook('onProgress', () => onProgress?.(rows))
+    }
+    // Its list was whole only if it still has its data.
+    const again = await identityOf(member)
+    if (!isOn(roster, again)) throw notOnRoster(again, members.indexOf(member))
+  }
+
+  const vacant = roster.filter((id) => others.every((other) => other.id !== id))
+  for (const [at, shown] of emptied.entries()) await writeIdentity(shown, { id: vacant[at] as string, roster })
+  const fault = whyNoVote(await Promise.all(members.map(identityOf))).find(Boolean)
+  if (fault) throw fault
+  return { members: emptied.map((shown) => all.indexOf(shown) + 1), rows }
+}
+
+function checkedRoster(all: readonly Shown[]): Roster {
+  const roster = rosterOf(all)
+  if (!roster || countOn(roster, all) <= all.length / 2) {
+    const problem =
+      'No majority of these members has the data of one quorum. Name them as the applications do, or restore backups.'
+    throw new AlonceError('STORE_NOT_FOUND', problem)
+  }
+  // A new identity mends only the lack of one.
+  const fault = whyNoVote(all).find((one, seat) => one && (all[seat]?.roster || one.code === 'CONFIG_INVALID'))
+  if (fault) throw fault
+  return roster
+}
+
+async function* keysOf(member: Rows): AsyncGenerator<readonly string[]> {
+  let from: string | undefined
+  do {
+    const page = await member.list?.({ prefix: '', from, most: PAGE_ROWS })
+    yield (page?.rows ?? []).map(({ key }) => key).filter(isRecordKey)
+    from = page?.next
+  } while (from !== undefined)
+}

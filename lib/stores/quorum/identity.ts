@@ -1,0 +1,96 @@
+import { AlonceError } from '../../errors.ts'
+import { MAX_LATE_MS, type Rows, type Seen } from '../rows/rows.ts'
+
+/** The key of the row in which a member keeps its identity. No record has it. */
+export const IDENTITY_KEY = 'quorum'
+
+/** The ids of all members of a quorum, sorted. */
+export type Roster = readonly string[]
+
+/** It is kept among a member's rows, and so it is lost with them. */
+interface Identity {
+  /** Random. The first process that meets a new quorum gives one to each member. */
+  readonly id: string
+  /** Written before the member's first vote: while no member has one, the quorum has decided nothing. */
+  readonly roster?: Roster | undefined
+}
+
+/** What a member has shown. `id` is missing if it has no identity. */
+export interface Shown extends Partial<Identity> {
+  readonly member: Rows
+  readonly seen: Seen
+}
+
+/** @throws AlonceError */
+export const identityOf = async (member: Rows): Promise<Shown> => shownIn(await member.load(IDENTITY_KEY), member)
+
+/** Writes over what was shown. @returns what is there then: another process may have been first. @throws AlonceError */
+export async function writeIdentity({ member, seen: { row, now } }: Shown, identity: Identity): Promise<Shown> {
+  const nowMs = Math.ceil(now.latest)
+  const next = { version: Math.max(nowMs, (row?.version ?? 0) + 1), body: JSON.stringify(identity), purgeAtMs: undefined }
+  const answer = await member.swap(IDENTITY_KEY, row?.version, { ...next, untilMs: nowMs + MAX_LATE_MS })
+  return shownIn(answer.applied === true ? { ...answer, row: next } : answer, member)
+}
+
+function shownIn(seen: Seen, member: Rows): Shown {
+  if (!seen.row) return { member, seen }
+  const { id, roster } = parsed(String(seen.row.body))
+  if (typeof id === 'string' && (roster === undefined || Array.isArray(roster))) return { member, seen, id, roster }
+  const problem = `The row "${IDENTITY_KEY}" was not written by a quorum. Give the quorum tables of its own.`
+  throw new AlonceError('STORE_SCHEMA', problem, { maybeApplied: false })
+}
+
+function parsed(text: string): Partial<Identity> {
+  try {
+    return Object(JSON.parse(text))
+  } catch {
+    return {}
+  }
+}
+
+export const isOn = (roster: Roster, shown: Shown): shown is Shown & Identity =>
+  shown.id !== undefined && roster.includes(shown.id) && String(shown.roster ?? roster) === String(roster)
+
+/** How many different members of the roster these are. */
+export const countOn = (roster: Roster, all: readonly Shown[]): number =>
+  new Set(all.filter((shown) => isOn(roster, shown)).map(({ id }) => id)).size
+
+/** The roster that has the most of these members. `undefined`: none of them has voted yet. */
+export const rosterOf = (all: readonly Shown[]): Roster | undefined =>
+  all.flatMap(({ roster }) => (roster ? [roster] : [])).toSorted((a, b) => countOn(b, all) - countOn(a, all))[0]
+
+export const EMPTIED = 'If a member’s data is gone, read "When a member has lost its data" in the guide to quorums.'
+const NAME_IT = 'Name it as the other processes do: its server, database, file, ?prefix= or ?table=.'
+
+/** Why a member that is not on the roster has no vote. */
+export const notOnRoster = ({ roster }: Shown, seat: number): AlonceError =>
+  new AlonceError(
+    'STORE_NOT_FOUND',
+    roster
+      ? `Member ${seat + 1} belongs to another quorum, and has no vote. ${NAME_IT}`
+      : `Member ${seat + 1} has lost its data, or is another database, and has no vote. ${NAME_IT} ${EMPTIED}`,
+    { maybeApplied: false },
+  )
+
+const wrongMembers = (problem: string): AlonceError =>
+  new AlonceError('CONFIG_INVALID', problem, { option: 'members', maybeApplied: false })
+
+export const namedTwice = (seat: number, other: number): AlonceError =>
+  wrongMembers(
+    `Members ${other + 1} and ${seat + 1} are one database, or copies of one, and have one vote. Name each member once.`,
+  )
+
+export const otherSize = (roster: Roster, named: number): AlonceError =>
+  wrongMembers(`This quorum has ${roster.length} members, and ${named} are named. Name all of its members, and no others.`)
+
+/** For each member, in the order of the list, what keeps it from voting. `undefined` stands for one that has not answered. */
+export function whyNoVote(all: readonly (Shown | undefined)[]): readonly (AlonceError | undefined)[] {
+  const roster = rosterOf(all.filter((shown) => shown !== undefined))
+  return all.map((shown, seat) => {
+    if (!shown || !roster) return undefined
+    if (!isOn(roster, shown)) return notOnRoster(shown, seat)
+    const first = all.findIndex((other) => other?.id === shown.id)
+    if (first < seat) return namedTwice(seat, first)
+    return roster.length === all.length ? undefined : otherSize(roster, all.length)
+  })
+}

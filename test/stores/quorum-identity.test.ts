@@ -1,0 +1,283 @@
+import { AlonceError, withIdempotency, withLock } from 'alonce'
+import { admitMembers, type QuorumStoreOptions, quorumRows, quorumStore } from 'alonce/quorum'
+import { type Rows, rowStore, unanswered } from 'alonce/rows'
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
+import { sleep } from '../../lib/runtime.ts'
+import { EVER, MemoryRows } from '../support/memory-rows.ts'
+import { World } from '../support/world.ts'
+
+const DAY_MS = 86_400_000
+
+beforeEach(() => void vi.spyOn(process, 'emitWarning').mockReturnValue())
+afterEach(() => vi.restoreAllMocks())
+
+/** Databases are named by letters, and come into being when they are first named. */
+function stage() {
+  const world = new World()
+  const databases = new Map<string, MemoryRows>()
+  const database = (name: string): MemoryRows => databases.getOrInsertComputed(name, () => new MemoryRows(() => world.now, name))
+  const network = { away: '', tripMs: 0 }
+  const { timer } = world.client()
+  async function reach(name: string): Promise<MemoryRows> {
+    if (network.away.includes(name)) throw unanswered(name, new Error('connect ECONNREFUSED'), false)
+    if (network.tripMs > 0) await sleep(timer, network.tripMs)
+    return database(name)
+  }
+  const members = (names: string): Rows[] =>
+    [...names].map((name) => ({
+      name,
+      load: async (key) => (await reach(name)).load(key),
+      swap: async (...swap) => (await reach(name)).swap(...swap),
+      list: async (query) => (await reach(name)).list(query),
+    }))
+  let charges = 0
+  /** A process. Its payment gives the number of the charge, or the error. */
+  function start(names: string | readonly Rows[], options: QuorumStoreOptions = {}) {
+    const rows = typeof names === 'string' ? members(names) : names
+    const store = quorumStore(rows, { ...options, runtime: world.client() })
+    const charge = (key: string, more = {}) =>
+      withIdempotency({ store, operation: 'pay', key, onEvent: () => undefined, ...more }, () => ++charges).catch(
+        (error) => error,
+      )
+    return { store, charge, pay: (key: string, more = {}) => world.run(charge(key, more)) }
+  }
+  /** Member `b` has missed the payment "p", which is the first charge. */
+  async function paidWithoutB(names = 'abc', options: QuorumStoreOptions = {}) {
+    const first = start(names, options)
+    await world.run(withLock({ store: first.store, key: 'earlier' }, () => undefined))
+    network.away = 'b'
+    expect(await first.pay('p')).toBe(1)
+    network.away = ''
+    return first
+  }
+  return { world, database, network, members, start, paidWithoutB }
+}
+
+const refusal = (code: string, words: string) => ({ code, message: expect.stringContaining(words) })
+
+describe('a member that has lost its data', () => {
+  test.each(['that has known it', 'that starts later'])('V1 outvotes no payment, in a process %s', async (which) => {
+    const { database, network, start, paidWithoutB } = stage()
+    const earlier = start('abc')
+    await paidWithoutB()
+    await earlier.store.read('lock/earlier' as never)
+    database('a').lose()
+    network.away = 'c'
+    const { pay } = which === 'that has known it' ? earlier : start('abc')
+    for (const more of [{}, { onStoreUnavailable: 'run-unprotected' }])
+      expect(await pay('p', more)).toMatchObject(refusal('STORE_NOT_FOUND', 'Member 1 has lost its data'))
+    network.away = ''
+    expect([await pay('p'), await pay('q')]).toEqual([1, 2])
+    expect(process.emitWarning).toHaveBeenCalledWith(expect.stringContaining('has to do without a: Member 1 has lost'))
+  })
+
+  test('V1 gets no value from a process that has never reached it for that key', async () => {
+    const { world, database, network, start } = stage()
+    const { store } = start('abc')
+    await world.run(withLock({ store, key: 'earlier' }, () => undefined))
+    network.away = 'a'
+    await world.run(
+      withLock({ store, key: 'held' }, async () => {
+        network.away = ''
+        await store.read('lock/earlier' as never)
+        database('a').lose()
+      }),
+    )
+    await world.settle()
+    expect(database('b').peek('lock/held')?.body).toContain('"kind"')
+    expect(database('a').peek('lock/held')?.body ?? '').not.toContain('"kind"')
+  })
+
+  test('V1 two of three found no new quorum, whether the third answers or not', async () => {
+    const { database, network, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    for (const name of 'ab') database(name).lose()
+    expect(await start('abc').pay('p')).toMatchObject({ code: 'STORE_NOT_FOUND' })
+    network.away = 'c'
+    expect(await start('abc').pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
+  test('does not hide the records of the others from a list', async () => {
+    const { world, database, network, members, paidWithoutB } = stage()
+    await paidWithoutB()
+    database('a').lose()
+    const rows = quorumRows(members('abc'), { runtime: world.client() })
+    const first = await rows.list?.({ prefix: '', from: undefined, most: 9 })
+    const second = await rows.list?.({ prefix: '', from: first?.next, most: 9 })
+    network.away = 'c'
+    await expect(rows.list?.({ prefix: '', from: second?.next, most: 9 })).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+})
+
+describe('a wrong list of members', () => {
+  test('V1 a member of another quorum has no vote, and its records stay as they are', async () => {
+    const { database, network, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    expect(await start('xyz').pay('p')).toBe(2)
+    const swap = vi.spyOn(database('x'), 'swap')
+    network.away = 'c'
+    expect(await start('xbc').pay('p')).toMatchObject({ code: expect.stringMatching(/^STORE_/) })
+    network.away = ''
+    expect(await start('xbc').pay('p')).toBe(1)
+    expect(swap).not.toHaveBeenCalled()
+  })
+
+  test.each([
+    ['abc', 'abcde'],
+    ['abcde', 'bde'],
+  ])('V1 a quorum of %s is not used as %s', async (right, wrong) => {
+    const { start, paidWithoutB } = stage()
+    await paidWithoutB(right)
+    expect(await start(wrong).pay('p')).toMatchObject({ code: expect.stringMatching(/^(CONFIG_INVALID|STORE_NOT_FOUND)$/) })
+    expect(process.emitWarning).toHaveBeenCalledWith(expect.stringContaining(`has ${right.length} members`))
+  })
+
+  test('V1 a database that is named twice has one vote, also where it has no record', async () => {
+    const { network, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    network.away = 'c'
+    expect(await start('bbc').pay('p')).toMatchObject({ code: expect.stringMatching(/^(STORE_|CONFIG_)/) })
+    network.away = ''
+    expect(await start('bbc').pay('p')).toBe(1)
+  })
+})
+
+describe('a new quorum', () => {
+  test('needs all of its members once, and a majority from then on', async () => {
+    const { network, start } = stage()
+    const { pay } = start('abc')
+    network.away = 'c'
+    expect(await pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    expect(process.emitWarning).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('must reach all of its members once'))
+    network.away = ''
+    expect(await pay('p')).toBe(1)
+    network.away = 'a'
+    expect([await start('abc').pay('p'), await pay('q')]).toEqual([1, 2])
+  })
+
+  test('tells why a member does not take its identity', async () => {
+    const { database, start } = stage()
+    vi.spyOn(database('b'), 'swap').mockRejectedValue(new AlonceError('STORE_DENIED', 'No INSERT.'))
+    expect(await start('abc').pay('p')).toMatchObject(refusal('STORE_DENIED', 'No INSERT.'))
+  })
+
+  test('I12 is founded by many processes at once, in any order of members', async () => {
+    const { world, network, start } = stage()
+    network.tripMs = 7
+    const paid = ['abc', 'bca', 'cab', 'cba', 'acb', 'bac'].map(async (names, at) => {
+      await sleep(world.client().timer, 5 * at)
+      return start(names).charge('p', { waitMs: 30_000 })
+    })
+    expect(await world.run(Promise.all(paid))).toEqual([1, 1, 1, 1, 1, 1])
+  })
+
+  test.each([1, 2, 3, 4, 5])('is finished by the next process if the first has died after %i writes', async (writes) => {
+    const { members, start } = stage()
+    let left = writes
+    const dying = members('abc').map(
+      (rows): Rows => ({
+        ...rows,
+        swap: (...swap) => (left-- > 0 ? rows.swap(...swap) : Promise.reject(unanswered('rows', undefined, false))),
+      }),
+    )
+    expect(await start(dying).pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    expect(await start('cab').pay('p')).toBe(1)
+  })
+
+  test('V1 is refused if a member has been a store by itself, or is named twice', async () => {
+    const { world, database, start } = stage()
+    const store = rowStore(database('a'), { runtime: world.client() })
+    await world.run(withIdempotency({ store, operation: 'pay', key: 'old' }, () => 'paid'))
+    expect(await start('bac').pay('old')).toMatchObject(refusal('STORE_SCHEMA', 'Member 2 has records of a store'))
+    expect(await start('xyx').pay('p')).toMatchObject(refusal('CONFIG_INVALID', 'Members 1 and 3 are one database'))
+  })
+
+  test('keeps the records of one that was made before members had an identity', async () => {
+    const { database, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    for (const name of 'abc') database(name).delete('quorum')
+    expect(await start('abc').pay('p')).toBe(1)
+  })
+
+  test('O14 is founded on three copies of one backup, once their identities are deleted', async () => {
+    const { database, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    const { rows } = await database('c').list({ prefix: '', from: undefined, most: 9 })
+    for (const name of 'xyz')
+      for (const { key, ...row } of rows) await database(name).swap(key, undefined, { ...row, untilMs: EVER })
+    expect(await start('xyz').pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    for (const name of 'xyz') database(name).delete('quorum')
+    expect(await start('xyz').pay('p')).toBe(1)
+  })
+
+  test('may have a quorum as a member', async () => {
+    const { world, network, members, start } = stage()
+    const nested = () => [quorumRows(members('xyz'), { runtime: world.client() }), ...members('bc')]
+    expect(await start(nested()).pay('p')).toBe(1)
+    network.away = 'bx'
+    expect([await start(nested()).pay('p'), await start(nested()).pay('q')]).toEqual([1, 2])
+  })
+})
+
+test('I33 members that need most of a time-out for each answer still take a new key', async () => {
+  const { network, start, paidWithoutB } = stage()
+  await paidWithoutB()
+  network.tripMs = 700
+  const { pay } = start('abc')
+  expect([await pay('q'), await pay('q')]).toEqual([2, 2])
+})
+
+describe('admitMembers', () => {
+  test('O14 brings each record to the others, and gives the vote back, in processes that have run on too', async () => {
+    const { world, database, network, members, paidWithoutB } = stage()
+    const { pay } = await paidWithoutB()
+    database('a').lose()
+    expect(await pay('q')).toBe(2)
+    const onProgress = vi.fn()
+    const admitted = await world.run(admitMembers(members('abc'), { runtime: world.client(), onProgress }))
+    expect(admitted.members).toEqual([1])
+    expect(onProgress).toHaveBeenLastCalledWith(admitted.rows)
+    network.away = 'c'
+    expect([await pay('p'), await pay('q'), await pay('r')]).toEqual([1, 2, 3])
+  })
+
+  test('O14 takes two of five, on new servers', async () => {
+    const { world, network, members, start, paidWithoutB } = stage()
+    await paidWithoutB('abcde')
+    expect((await world.run(admitMembers(members('xbcye'), { runtime: world.client() }))).members).toEqual([1, 4])
+    network.away = 'ce'
+    expect(await start('xbcye').pay('p')).toBe(1)
+  })
+
+  test.each([
+    ['xyc', '', 'STORE_NOT_FOUND', 'No majority'],
+    ['xbc', 'c', 'STORE_UNAVAILABLE', 'c did not serve'],
+    ['pbc', '', 'STORE_NOT_FOUND', 'Member 1 belongs to another quorum'],
+    ['bbc', '', 'CONFIG_INVALID', 'one database'],
+    ['abcxy', '', 'CONFIG_INVALID', 'has 3 members'],
+  ])('O14 refuses %s, with "%s" away, and gives no identity', async (names, away, code, words) => {
+    const { world, database, network, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    await start('pqr').pay('p')
+    network.away = away
+    await expect(world.run(admitMembers(members(names), { runtime: world.client() }))).rejects.toMatchObject(refusal(code, words))
+    expect(database('x').peek('quorum')).toBeUndefined()
+  })
+
+  test('O14 stops if another member loses its data meanwhile', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    await paidWithoutB()
+    const admitting = admitMembers(members('xbc'), { runtime: world.client(), onProgress: () => database('c').lose() })
+    await expect(world.run(admitting)).rejects.toMatchObject(refusal('STORE_NOT_FOUND', 'Member 3 has lost'))
+    expect(database('x').peek('quorum')).toBeUndefined()
+  })
+
+  test('O14 members that can’t list their rows need a keepMs', async () => {
+    const { world, members, paidWithoutB } = stage()
+    const keepMs = 3 * DAY_MS
+    await paidWithoutB('abc', { keepMs })
+    const unlisted = members('xbc').map(({ list: _, ...rows }) => rows)
+    await expect(admitMembers(unlisted)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'members' })
+    expect(await world.run(admitMembers(unlisted, { keepMs, runtime: world.client() }))).toEqual({ members: [1], rows: 0 })
+  })
+})
