@@ -689,11 +689,11 @@ describe('doctor finds what is wrong', () => {
   test('O14 fences raise works beside a member that has missed every record, as a slow one may', async () => {
     const { files, url } = await quorumOfFiles()
     await without(files[2], () => type({}, 'run', 'job', '--store', url, '--', 'true'))
-    expect(await wrongWith(url)).toEqual({})
     expect(await type({}, 'fences', 'raise', '--yes', '--store', url)).toMatchObject({
       status: 0,
       out: expect.stringContaining('the fences of 1 record.'),
     })
+    expect(await wrongWith(url)).toEqual({})
   })
 
   test('O14 fences raise finds a lock that only one restored member has, when that member is needed for the majority', async () => {

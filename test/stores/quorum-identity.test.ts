@@ -2,6 +2,8 @@ import { AlonceError, withIdempotency, withLock } from 'alonce'
 import { admitMembers, type QuorumStoreOptions, quorumRows, quorumStore } from 'alonce/quorum'
 import { type Rows, rowStore, unanswered } from 'alonce/rows'
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
+import { onceKey } from '../../lib/idempotency/key.ts'
+import { lockKey } from '../../lib/records/key.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
@@ -60,7 +62,7 @@ describe('a member that has lost its data', () => {
     const { database, network, start, paidWithoutB } = stage()
     const earlier = start('abc')
     await paidWithoutB()
-    await earlier.store.read('lock/earlier' as never)
+    await earlier.store.read(lockKey('earlier'))
     database('a').lose()
     network.away = 'c'
     const { pay } = which === 'that has known it' ? earlier : start('abc')
@@ -79,7 +81,7 @@ describe('a member that has lost its data', () => {
     await world.run(
       withLock({ store, key: 'held' }, async () => {
         network.away = ''
-        await store.read('lock/earlier' as never)
+        await store.read(lockKey('earlier'))
         database('a').lose()
       }),
     )
@@ -133,10 +135,11 @@ describe('a wrong list of members', () => {
   })
 
   test('V1 a database that is named twice has one vote, also where it has no record', async () => {
-    const { network, start, paidWithoutB } = stage()
+    const { world, network, start, paidWithoutB } = stage()
     await paidWithoutB()
     network.away = 'c'
-    expect(await start('bbc').pay('p')).toMatchObject({ code: expect.stringMatching(/^(STORE_|CONFIG_)/) })
+    const read = start('bbc').store.read(onceKey('pay', { key: 'p' }))
+    await expect(world.run(read)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
     network.away = ''
     expect(await start('bbc').pay('p')).toBe(1)
   })

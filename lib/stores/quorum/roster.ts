@@ -1,5 +1,4 @@
 import { AlonceError } from '../../errors.ts'
-import { emitWarning } from '../../events.ts'
 import type { Runtime } from '../../runtime.ts'
 import { type NextRow, type Row, type Rows, type Seen, type Swapped, unanswered } from '../rows/rows.ts'
 import { type Heard, hear, isFault } from './hear.ts'
@@ -21,6 +20,7 @@ import { isRecordKey, isRegister, registerOf } from './register.ts'
 export interface RosterOptions {
   readonly requestTimeoutMs: number
   readonly runtime: Runtime
+  warn(message: string): void
 }
 
 /**
@@ -168,7 +168,7 @@ class RollCall {
     if (all.length === this.#members.length) this.#roster = await this.#found(all)
     if (!this.#roster && !this.#hasWarned) {
       this.#hasWarned = true
-      emitWarning(`alonce: the quorum can’t begin. ${NEEDS_ALL}. Run: alonce doctor`)
+      this.#options.warn(`alonce: the quorum can’t begin. ${NEEDS_ALL}. Run: alonce doctor`)
     }
     return this.#roster
   }

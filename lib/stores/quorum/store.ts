@@ -74,7 +74,7 @@ export function quorumRows(members: readonly Rows[], options: QuorumOptions = {}
   wholeNumber('requestTimeoutMs', requestTimeoutMs, [10, 60_000])
   checkMembers(members)
   const ages = { keepMs: keepMs ?? Number.POSITIVE_INFINITY, graceMs: DAY_MS, ballotMs: MAX_LATE_MS }
-  const { members: voters, isHalfway } = identified(members, { requestTimeoutMs, runtime })
+  const { members: voters, isHalfway } = identified(members, { requestTimeoutMs, runtime, warn: emitWarning })
   const { members: spared, slowestMs } = sparingLaggards(voters.map(watched), requestTimeoutMs, runtime.clock)
   return new QuorumRows(spared, { requestTimeoutMs, runtime, ages, isHalfway }, slowestMs)
 }

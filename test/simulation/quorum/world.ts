@@ -256,7 +256,7 @@ class QuorumWorld {
 
 function open({ members, runtime }: Ports): Rows {
   const options = { runtime, requestTimeoutMs: REQUEST_TIMEOUT_MS }
-  const { members: voters, isHalfway } = identified(members, options)
+  const { members: voters, isHalfway } = identified(members, { ...options, warn: () => undefined })
   return new QuorumRows(voters, { ...options, ages: AGES, isHalfway })
 }
 
