@@ -105,10 +105,18 @@ const STREAMING = Symbol.for('aws.lambda.runtime.handler.streaming')
 
 const RUNS_LATE = 'gives a generator, a stream or an Observable, which runs after it has returned. Return a whole result.'
 
-/** What streams is at work after it has returned, and can't be stored: it is refused when it is wrapped. */
+/** Refuses what may be at work after it has returned: a stream, a call that is put off, a handler after middy's early time-out. */
 export function checkWrappable(fn: unknown, option: string): asserts fn is object {
   if (typeof fn !== 'function') throw configInvalid(option, 'must be a function.')
   if (isGeneratorFunction(fn) || STREAMING in fn) throw configInvalid(option, RUNS_LATE)
+  const owns = (...names: string[]): boolean => names.every((name) => Object.hasOwn(fn, name))
+  if (owns('pendingCount', 'unref'))
+    throw configInvalid(option, 'is of util.debounce or util.throttle, which mix calls up. Put a throttle around the wrapper.')
+  if (owns('use', 'before', 'onError'))
+    throw configInvalid(
+      option,
+      'is of middy. Put middy around the wrapper, or set timeoutEarlyInMillis: 0 and wrap (a, b) => fn(a, b).',
+    )
 }
 
 /** Set on a locked function that does not run while another holds the lock (`onHeld: 'skip'`). */
@@ -117,8 +125,6 @@ export const SKIPS: unique symbol = Symbol.for('alonce.skips') as never
 /** As `checkWrappable`, for what is to run once. */
 export function checkOnce(fn: unknown, option: string): void {
   checkWrappable(fn, option)
-  if (Object.hasOwn(fn, 'pendingCount') && Object.hasOwn(fn, 'unref'))
-    throw configInvalid(option, 'is of util.debounce or util.throttle, which mix calls up. Put a throttle around the wrapper.')
   if (SKIPS in fn) throw configInvalid(option, 'is skipped while its lock is held, and would count as done. Use onHeld "reject".')
 }
 
@@ -248,7 +254,7 @@ export function refuseServerResponse(args: readonly unknown[], method = 'writeHe
  * fine. Under a lock all are: both frameworks answer when it is held.
  */
 export function refuseFramework({ length }: { readonly length: number }, args: readonly unknown[]): void {
-  refuseServerResponse(args.map((arg, at) => heldBy(arg, 'res') || ((length !== 1 || at > 1) && heldBy(arg, 'raw'))))
+  refuseServerResponse(args.map((arg, at) => heldBy(arg, 'res') || ((length !== 1 || at !== 1) && heldBy(arg, 'raw'))))
   // A call of gRPC that is answered by its callback or as a stream, and the stream that Lambda gives to a handler within `streamifyResponse`.
   if (typeof args[1] === 'function' || (isObject(args[0]) && 'write' in args[0])) refuseServerResponse([args[0]], 'sendMetadata')
   if (isObject(args[2]) && 'getRemainingTimeInMillis' in args[2]) refuseServerResponse([args[1]], 'setContentType')

@@ -108,7 +108,7 @@ export function lockedBy<A extends unknown[], R, T>(
     checkCall(...args)
     refuseLateReply(fn, args)
     refuseCallback(fn, args)
-    const part: KeyPart = computed(key, args, this)
+    const part: KeyPart = computed(key, args)
     const entered = await enter(settingsFor(args, settings), part, findContext(args))
     return runUnder(entered, () => refuseLateCallback(Reflect.apply(fn, this, args), args))
   }

@@ -3,6 +3,7 @@ import { createServer, IncomingMessage, ServerResponse } from 'node:http'
 import { type AddressInfo, Socket } from 'node:net'
 import { promisify } from 'node:util'
 import { queryObjects } from 'node:v8'
+import middy from '@middy/core'
 import {
   acquireLock,
   currentLock,
@@ -15,6 +16,9 @@ import {
   withIdempotency,
   withLock,
 } from 'alonce'
+import { idempotentBatch } from 'alonce/batch'
+import { httpIdempotency } from 'alonce/http'
+import middy6 from 'middy6'
 import { describe, expect, test, vi } from 'vitest'
 import { memoryStore } from '../../lib/stores/memory.ts'
 
@@ -354,6 +358,50 @@ test.each([
   // The types of Node lack both.
   const limited = Reflect.get(process.getBuiltinModule('node:util'), name)(async () => 'paid', ...settings)
   expect(() => makeIdempotent(limited, { store: memoryStore(), operation: 'pay', key: () => 'k' })).toThrow('around')
+  expect(() => makeLocked(limited, { store: memoryStore(), key: 'k' })).toThrow('around')
+})
+
+test('a function that takes Fastify’s reply alone is refused: a 502 that it sends would be replayed as 200', async () => {
+  const handler = makeIdempotent(async (_reply: object) => 'ran', { ...options(), key: () => 'p1' })
+  const reply = { request: {}, raw: new ServerResponse(new IncomingMessage(new Socket())) }
+  await expect(handler(reply)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'fn' })
+})
+
+test('L23 a lock’s key does not get the this of the call: a method that has lost its object would name another lock', async () => {
+  const keys = {
+    prefix: 'bank',
+    account(id: string) {
+      return `${this.prefix}:${id}`
+    },
+  }
+  const accounts = { settle: makeLocked(async (_id: string) => 'ran', { store: memoryStore(), key: keys.account }) }
+  await expect(accounts.settle('a1')).rejects.toMatchObject({ code: 'CONFIG_INVALID', message: expect.stringContaining('this') })
+})
+
+describe.each([
+  ['6', middy6],
+  ['7', middy],
+])('I32 middy %s within a wrapper', (_, make) => {
+  const inner = () => (make as typeof middy)(async () => ({ statusCode: 201 }), { timeoutEarlyInMillis: 0 })
+  const once = () => ({ store: memoryStore(), operation: 'pay' })
+
+  test.each([
+    ['makeIdempotent', () => makeIdempotent(inner(), { ...once(), key: () => 'k' })],
+    ['makeLocked', () => makeLocked(inner(), { store: memoryStore(), key: 'k' })],
+    ['httpIdempotency', () => httpIdempotency(inner() as never, once())],
+    ['idempotentBatch', () => idempotentBatch(inner() as never, { ...once(), key: () => 'k' })],
+  ])('is refused by %s: its early time-out would count as the handler’s end', (_name, wrap) => {
+    expect(wrap).toThrow('timeoutEarlyInMillis')
+  })
+
+  test('runs behind a function of one’s own, as the error says', async () => {
+    const handler = inner()
+    const pay = makeIdempotent((event: object, context: object) => handler(event, context as never), {
+      ...once(),
+      key: () => 'k',
+    })
+    expect(await pay({}, {})).toEqual({ statusCode: 201 })
+  })
 })
 
 test('an async iterable is no fingerprint: all would be the same', async () => {
