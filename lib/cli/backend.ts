@@ -1,7 +1,7 @@
 import type { ErrorCode } from '../errors.ts'
 import type { AlonceRecord, RecordKey } from '../records/record.ts'
 import type { Interval } from '../records/time.ts'
-import type { Admitted } from '../stores/quorum/admit.ts'
+import type { AdmitOptions, Admitted } from '../stores/quorum/admit.ts'
 import type { Store } from '../stores/store.ts'
 
 /** What the command line needs of a kind of store, besides the store itself. */
@@ -24,7 +24,7 @@ export interface Backend {
   /** Tells the operator how far `raiseFences` reaches, where a database can hold several stores. */
   readonly reach?: string | undefined
   /** Gives their votes back to members that have lost their data. Left out where the store is no quorum. */
-  admit?(onProgress: (rows: number) => void): Promise<Admitted>
+  admit?(options: Pick<AdmitOptions, 'pageRows' | 'onProgress'>): Promise<Admitted>
   /** Looks for problems, and changes nothing. */
   diagnose(): Promise<readonly Finding[]>
   /** Makes the table, if there is none. Left out where the store needs none, or makes it itself. */

@@ -272,7 +272,10 @@ export async function raiseFences(session: Session, { yes }: { readonly yes?: bo
 }
 
 /** `alonce admit`: a member of a quorum that has lost its data has no vote, until the others hold every record without it. */
-export async function admit(session: Session, { yes }: { readonly yes?: boolean | undefined }): Promise<number> {
+export async function admit(
+  session: Session,
+  { yes, pageRows }: { readonly yes?: boolean; readonly pageRows?: number },
+): Promise<number> {
   const backend = await session.open()
   if (!backend.admit) throw new UsageError(`${backend.description} is no quorum. Give the quorum’s URL, with all members.`)
   const question =
@@ -280,7 +283,9 @@ export async function admit(session: Session, { yes }: { readonly yes?: boolean 
   if (!(yes || (await session.confirm(question)))) return STATUS.failed
   const { err } = session.host
   const progress = (text: string): unknown => err.isTTY && err.write(`${CLEAR_LINE}${text}`)
-  const { members, rows } = await backend.admit((read) => progress(`Rows read: ${read}`)).finally(() => progress(''))
+  const { members, rows } = await backend
+    .admit({ pageRows, onProgress: (read) => progress(`Rows read: ${read}`) })
+    .finally(() => progress(''))
   const done = members.map((member) => `Member ${member} has its vote again.\n`).join('')
   session.print(
     { members, rows },

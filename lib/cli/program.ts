@@ -213,6 +213,7 @@ function addDoctor(program: Command, action: ActionOf): void {
   program
     .command('admit')
     .description('give its vote back to a member of a quorum that has lost its data')
+    .option('--page-rows <count>', 'rows to read at a time: fewer for large results (default: 20)', countOption(1, 1000))
     .option('--yes', 'do not ask for confirmation')
     .action(action((session, parsed) => admit(session, parsed.opts())))
   program.command('doctor').description('check the store, the permissions and the clock').action(action(doctor))

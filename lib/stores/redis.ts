@@ -84,6 +84,7 @@ type Told = Pick<Seen, 'now'> & Pick<Row, 'version'>
 class RedisRows implements Rows {
   readonly name = 'redis'
   readonly followsCaller = false
+  declare readonly list?: NonNullable<Rows['list']>
   readonly #client: RedisOptions['client']
   readonly #connection: Connection
   readonly #prefix: string
@@ -95,6 +96,8 @@ class RedisRows implements Rows {
     this.#client = client
     this.#connection = connection(client)
     this.#prefix = prefix
+    // A cluster would list the keys of one shard.
+    if (!('nodes' in client)) this.list = (query) => this.#list(query)
   }
 
   /** A cluster has one for each shard. */
@@ -125,7 +128,7 @@ class RedisRows implements Rows {
   }
 
   /** A position is a cursor and the run of the server: another run hashes the keys anew, and would skip some. */
-  async list({ prefix, from, most }: ListRows) {
+  async #list({ prefix, from, most }: ListRows) {
     const [cursor = '0', run = await this.#runId()] = from?.split('@') ?? []
     const start = this.#connection.keyPrefix + this.#prefix
     const pattern = (start + prefix).replace(/[\\*?[\]]/g, '\\$&')

@@ -639,8 +639,10 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(url)).toMatchObject({ 'member-3.postgres.table': { severity: 'error', remedy: told } })
     expect((await type({}, 'table', 'create', '--store', url)).status).toBe(0)
     expect(await wrongWith(url)).toMatchObject({ 'member-3.identity': { severity: 'error', found: told } })
-    const { err } = await type({}, 'get', 'job', '--store', `quorum: ${kept} redis://127.0.0.1:1 ${emptied}`)
-    expect(err).toEqual(told)
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    onTestFinished(() => warn.mockRestore())
+    const { status } = await type({}, 'get', 'job', '--store', `quorum: ${kept} redis://127.0.0.1:1 ${emptied}`)
+    expect([status, warn.mock.calls.join()]).toEqual([1, told])
   })
 
   /** Three files of SQLite that have served as a quorum. */
@@ -672,13 +674,24 @@ describe('doctor finds what is wrong', () => {
     const admit = (...flags: string[]) => type({}, 'admit', '--store', url, ...flags)
     expect(await admit()).toMatchObject({ status: 2, err: expect.stringContaining('--yes') })
     expect((await without(whole, () => admit('--yes'))).status).toBe(1)
-    expect(await admit('--yes')).toMatchObject({
+    expect(await admit('--yes', '--page-rows', '1')).toMatchObject({
       status: 0,
       out: 'Rows read from the others: 1.\nMember 1 has its vote again.\n',
     })
     expect(await without(whole, () => pay('second'))).toBe('first')
     expect(await wrongWith(url)).toEqual({})
     expect(JSON.parse((await admit('--yes', '--json')).out)).toEqual({ members: [], rows: 0 })
+  })
+
+  test('O14 doctor tells why a quorum whose members have no identities can’t begin', async () => {
+    const { files, url } = await quorumOfFiles()
+    await type({}, 'run', 'job', '--store', url, '--', 'true')
+    for (const file of files) {
+      using database = new DatabaseSync(file)
+      database.exec(`DELETE FROM alonce${file === files[2] ? '' : " WHERE key = 'quorum'"}`)
+    }
+    const found = expect.stringContaining('Member 3 has no records, and others have')
+    expect(await wrongWith(url)).toMatchObject({ 'quorum.identity': { severity: 'error', found } })
   })
 
   test('O14 alonce admit refuses a store that is no quorum', async () => {

@@ -1,5 +1,6 @@
 import { AlonceError, withIdempotency, withLock } from 'alonce'
 import { admitMembers, type QuorumStoreOptions, quorumRows, quorumStore } from 'alonce/quorum'
+import { redisRows } from 'alonce/redis'
 import { type Rows, rowStore, unanswered } from 'alonce/rows'
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { onceKey } from '../../lib/idempotency/key.ts'
@@ -59,42 +60,40 @@ const refusal = (code: string, words: string) => ({ code, message: expect.string
 
 describe('a member that has lost its data', () => {
   test.each(['that has known it', 'that starts later'])('V1 outvotes no payment, in a process %s', async (which) => {
-    const { database, network, start, paidWithoutB } = stage()
+    const { world, database, network, start, paidWithoutB } = stage()
     const earlier = start('abc')
     await paidWithoutB()
     await earlier.store.read(lockKey('earlier'))
     database('a').lose()
+    await world.advance(100)
     network.away = 'c'
     const { pay } = which === 'that has known it' ? earlier : start('abc')
-    for (const more of [{}, { onStoreUnavailable: 'run-unprotected' }])
-      expect(await pay('p', more)).toMatchObject(refusal('STORE_NOT_FOUND', 'Member 1 has lost its data'))
+    expect(await pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
     network.away = ''
     expect([await pay('p'), await pay('q')]).toEqual([1, 2])
     expect(process.emitWarning).toHaveBeenCalledWith(expect.stringContaining('has to do without a: Member 1 has lost'))
   })
 
-  test('V1 gets no value from a process that has never reached it for that key', async () => {
-    const { world, database, network, start } = stage()
-    const { store } = start('abc')
-    await world.run(withLock({ store, key: 'earlier' }, () => undefined))
-    network.away = 'a'
-    await world.run(
-      withLock({ store, key: 'held' }, async () => {
-        network.away = ''
-        await store.read(lockKey('earlier'))
-        database('a').lose()
-      }),
-    )
-    await world.settle()
-    expect(database('b').peek('lock/held')?.body).toContain('"kind"')
-    expect(database('a').peek('lock/held')?.body ?? '').not.toContain('"kind"')
+  test('V1 has no vote with a request that its client has sent again after the restart', async () => {
+    const { world, database, network, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    const [a, ...others] = members('abc') as [Rows, ...Rows[]]
+    const restart = async (): Promise<void> => {
+      await sleep(world.client().timer, 300)
+      database('a').lose()
+    }
+    const resending: Rows = { ...a, load: (key) => (key === 'quorum' ? a.load(key) : restart().then(() => a.load(key))) }
+    network.away = 'c'
+    const read = start([resending, ...others]).store.read(onceKey('pay', { key: 'p' }))
+    await expect(world.run(read)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
   })
 
   test('V1 two of three found no new quorum, whether the third answers or not', async () => {
     const { database, network, start, paidWithoutB } = stage()
     await paidWithoutB()
     for (const name of 'ab') database(name).lose()
-    expect(await start('abc').pay('p')).toMatchObject({ code: 'STORE_NOT_FOUND' })
+    const unprotected = { onStoreUnavailable: 'run-unprotected' }
+    expect(await start('abc').pay('p', unprotected)).toMatchObject(refusal('STORE_NOT_FOUND', 'has lost its data'))
     network.away = 'c'
     expect(await start('abc').pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
   })
@@ -174,6 +173,30 @@ describe('a new quorum', () => {
     expect(await world.run(Promise.all(paid))).toEqual([1, 1, 1, 1, 1, 1])
   })
 
+  test.each([0, 1, 2, 3, 5, 8, 13, 21, 34, 55])(
+    'V1 is not split by two lists that differ in one member, %i ms apart',
+    async (ms) => {
+      const { world, members, start } = stage()
+      const { timer } = world.client()
+      const far = (rows: Rows): Rows => ({ ...rows, swap: (...swap) => sleep(timer, 20).then(() => rows.swap(...swap)) })
+      const site = (names: string, farName: string) =>
+        start(members(names).map((rows) => (rows.name === farName ? far(rows) : rows)))
+      await world.run(Promise.all([site('abc', 'b').charge('x'), sleep(timer, ms).then(() => site('abx', 'a').charge('y'))]))
+      expect([await start('abc').pay('p'), await start('abx').pay('p')]).toEqual([3, 3])
+    },
+  )
+
+  test('V1 finds the records of a store among other keys, and does not begin while it can’t look', async () => {
+    const { world, database, start } = stage()
+    const filler = { version: world.now, body: '', purgeAtMs: undefined, untilMs: EVER }
+    for (let n = 0; n < 2000; n++) await database('a').swap(`cache/${n}`, undefined, filler)
+    await world.run(
+      withIdempotency({ store: rowStore(database('a'), { runtime: world.client() }), operation: 'pay', key: 'p' }, () => 0),
+    )
+    vi.spyOn(database('a'), 'list').mockRejectedValueOnce(unanswered('a', new Error('reset'), false))
+    expect(await start('abc').pay('p')).toMatchObject(refusal('STORE_SCHEMA', 'Member 1 has records of a store'))
+  })
+
   test.each([1, 2, 3, 4, 5])('is finished by the next process if the first has died after %i writes', async (writes) => {
     const { members, start } = stage()
     let left = writes
@@ -199,6 +222,7 @@ describe('a new quorum', () => {
     const { database, start, paidWithoutB } = stage()
     await paidWithoutB()
     for (const name of 'abc') database(name).delete('quorum')
+    expect(await start('xbc').pay('p')).toMatchObject(refusal('STORE_SCHEMA', 'Member 1 has no records, and others have'))
     expect(await start('abc').pay('p')).toBe(1)
   })
 
@@ -208,7 +232,7 @@ describe('a new quorum', () => {
     const { rows } = await database('c').list({ prefix: '', from: undefined, most: 9 })
     for (const name of 'xyz')
       for (const { key, ...row } of rows) await database(name).swap(key, undefined, { ...row, untilMs: EVER })
-    expect(await start('xyz').pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+    expect(await start('xyz').pay('p')).toMatchObject(refusal('CONFIG_INVALID', 'or copies of one'))
     for (const name of 'xyz') database(name).delete('quorum')
     expect(await start('xyz').pay('p')).toBe(1)
   })
@@ -222,12 +246,14 @@ describe('a new quorum', () => {
   })
 })
 
-test('I33 members that need most of a time-out for each answer still take a new key', async () => {
-  const { network, start, paidWithoutB } = stage()
-  await paidWithoutB()
-  network.tripMs = 700
-  const { pay } = start('abc')
-  expect([await pay('q'), await pay('q')]).toEqual([2, 2])
+test('I45 identities cost a first call no round trip, and a burst one request for each member', async () => {
+  const { world, database, network, paidWithoutB } = stage()
+  const { charge } = await paidWithoutB()
+  await world.advance(1000)
+  network.tripMs = 300
+  const [sinceMs, load] = [world.now, vi.spyOn(database('a'), 'load')]
+  await world.run(Promise.all(Array.from({ length: 50 }, (_, n) => charge(`burst-${n}`))))
+  expect([world.now - sinceMs, load.mock.calls.filter(([key]) => key === 'quorum').length]).toEqual([3 * 300, 1])
 })
 
 describe('admitMembers', () => {
@@ -270,9 +296,27 @@ describe('admitMembers', () => {
   test('O14 stops if another member loses its data meanwhile', async () => {
     const { world, database, members, paidWithoutB } = stage()
     await paidWithoutB()
-    const admitting = admitMembers(members('xbc'), { runtime: world.client(), onProgress: () => database('c').lose() })
+    const onProgress = (rows: number) => rows > 1 && database('c').lose()
+    const admitting = admitMembers(members('xbc'), { runtime: world.client(), onProgress })
     await expect(world.run(admitting)).rejects.toMatchObject(refusal('STORE_NOT_FOUND', 'Member 3 has lost'))
     expect(database('x').peek('quorum')).toBeUndefined()
+  })
+
+  test('O14 does not believe a list that misses rows', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    await paidWithoutB()
+    const list = vi.spyOn(database('c'), 'list').mockImplementation((query) => database('y').list(query))
+    const admitting = admitMembers(members('xbc'), { runtime: world.client(), pageRows: 2 })
+    await expect(world.run(admitting)).rejects.toMatchObject(refusal('CONFIG_INVALID', 'c has left out'))
+    expect([database('x').peek('quorum'), list.mock.lastCall?.[0].most]).toEqual([undefined, 2])
+  })
+
+  test('a cluster of Redis has no list: it would be that of one shard', () => {
+    const call = async () => null
+    expect([redisRows({ client: { call } }).list, redisRows({ client: { call, nodes: () => [] } }).list]).toEqual([
+      expect.any(Function),
+      undefined,
+    ])
   })
 
   test('O14 members that can’t list their rows need a keepMs', async () => {

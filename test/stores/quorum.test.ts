@@ -114,7 +114,7 @@ describe('requests to the databases', () => {
     await world.run(quorumRows([a, down('b'), c], { runtime }).swap('k', undefined, { ...row(world.now), untilMs: EVER }))
     const rows = quorumRows([a, { ...down('b'), load: (key) => b.load(key) }, far(c, runtime, oneWayMs)], { runtime })
     if (when !== 'at once') await world.run(rows.load('another'))
-    await world.advance(2000)
+    await world.advance(1000)
     const writes = vi.spyOn(a, 'swap')
     expect((await world.run(rows.load('k'))).row).toBeDefined()
     expect(writes).not.toHaveBeenCalled()
@@ -161,7 +161,7 @@ describe('requests to the databases', () => {
     expect(await tookMs(rows.list?.({ prefix: 'lock/listed', from: undefined, most: 10 }))).toBeLessThan(100)
   })
 
-  test('nine to acquire, three to renew, to release and to replay, twelve for a first guarded call', async () => {
+  test('six to acquire a new lock, three to renew, to release and to replay, nine for a first guarded call; after a pause, three more', async () => {
     // In virtual time: a renewal in the millisecond of its grant may have nothing to write, and reads first.
     const world = new World()
     const members = ['a', 'b', 'c'].map((name) => counted(new MemoryRows(() => world.now, name)))
@@ -178,11 +178,11 @@ describe('requests to the databases', () => {
     await world.advance(1000)
     expect(await costOf(() => lock.renew())).toBe(3)
     expect(await costOf(() => lock.release())).toBe(3)
-    expect(await costOf(() => acquireLock({ store, key: 'b' }))).toBe(9)
-    expect(await costOf(() => acquireLock({ store: another, key: 'a' }))).toBe(9)
+    expect(await costOf(() => acquireLock({ store, key: 'b' }))).toBe(6 + 3)
+    expect(await costOf(() => acquireLock({ store, key: 'c' }))).toBe(6)
     const charge = (from: typeof store) => () => withIdempotency({ store: from, operation: 'charge', key: 'p1' }, () => 'charged')
-    expect(await costOf(charge(store))).toBe(12)
-    expect(await costOf(charge(another))).toBe(3)
+    expect(await costOf(charge(store))).toBe(9)
+    expect([await costOf(charge(another)), await costOf(charge(store))]).toEqual([3 + 3, 3])
   })
 })
 

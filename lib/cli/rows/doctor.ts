@@ -3,6 +3,7 @@ import { isAlonceError } from '../../errors.ts'
 import type { Interval } from '../../records/time.ts'
 import { systemClock } from '../../runtime.ts'
 import type { Database } from '../../stores/databases.ts'
+import { whyNotToFound } from '../../stores/quorum/found.ts'
 import { EMPTIED, IDENTITY_KEY, identityOf, type Shown, whyNoVote } from '../../stores/quorum/identity.ts'
 import { isRecordKey, isRegister } from '../../stores/quorum/register.ts'
 import { type ListedRows, withoutArguments } from '../../stores/rows/rows.ts'
@@ -62,11 +63,13 @@ async function quorumFindings(members: readonly Database[]): Promise<readonly Fi
     })),
   )
   const times = shown.flatMap((one) => (one ? [one.seen.now] : []))
-  return [...about, majorityFinding(shown, faults), spreadFinding(times)]
+  const isNew = shown.every((one) => one && !one.roster)
+  const unfit = isNew ? await whyNotToFound(members.map(({ rows }) => rows)).catch(() => undefined) : undefined
+  return [...about, ...identityFindings(unfit, 'quorum.identity'), majorityFinding(shown, faults), spreadFinding(times)]
 }
 
-const identityFindings = (fault: Error | undefined): readonly Finding[] =>
-  fault ? [{ check: 'identity', severity: 'error', found: fault.message }] : []
+const identityFindings = (fault: Error | undefined, check = 'identity'): readonly Finding[] =>
+  fault ? [{ check, severity: 'error', found: fault.message }] : []
 
 /** Few, because a row has the whole result. */
 const SAMPLE_ROWS = 20

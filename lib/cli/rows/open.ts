@@ -18,7 +18,7 @@ export async function openRows(address: DatabaseAddress): Promise<Backend> {
   if (database.kind !== 'quorum' || address.kind !== 'quorum') return backend
   const members = database.members.map(({ rows }) => rows)
   const options = { requestTimeoutMs: BOUNDS.requestTimeoutMs, keepMs: address.keepMs }
-  return { ...backend, admit: (onProgress) => backend.explained(admitMembers(members, { ...options, onProgress })) }
+  return { ...backend, admit: (more) => backend.explained(admitMembers(members, { ...options, ...more })) }
 }
 
 /** PostgreSQL's. The others make what they need by themselves. */

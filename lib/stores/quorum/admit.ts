@@ -1,9 +1,10 @@
-import { refuseUnknown } from '../../check.ts'
+import { callable, refuseUnknown, wholeNumber } from '../../check.ts'
 import { AlonceError, configInvalid } from '../../errors.ts'
 import { callHook } from '../../events.ts'
 import type { Rows } from '../rows/rows.ts'
 import {
   countOn,
+  IDENTITY_KEY,
   identityOf,
   isOn,
   notOnRoster,
@@ -17,6 +18,8 @@ import { isRecordKey } from './register.ts'
 import { type QuorumOptions, quorumRows } from './store.ts'
 
 export interface AdmitOptions extends QuorumOptions {
+  /** How many rows to read at a time, with their results: fewer where results are large and a line is slow. Default: 20. */
+  readonly pageRows?: number | undefined
   /** Told how many rows have been read so far. */
   readonly onProgress?: ((rows: number) => void) | undefined
 }
@@ -28,9 +31,6 @@ export interface Admitted {
   readonly rows: number
 }
 
-/** Few, because a row has the whole result. */
-const PAGE_ROWS = 20
-
 /**
  * Gives their votes back to the members that have lost their data. First it brings every record to a majority of the others.
  * **Stop all processes before, or wait for `keepMs` and two hours after the loss.** Only the wait will do if a member can't `list`.
@@ -39,8 +39,10 @@ const PAGE_ROWS = 20
  * @throws AlonceError `CONFIG_INVALID`, `STORE_NOT_FOUND` if no majority has kept its data, and what the members throw
  */
 export async function admitMembers(members: readonly Rows[], options: AdmitOptions = {}): Promise<Admitted> {
-  refuseUnknown(options, 'admitMembers', ['keepMs', 'requestTimeoutMs', 'runtime', 'onProgress'])
-  const { onProgress, ...ofQuorum } = options
+  refuseUnknown(options, 'admitMembers', ['keepMs', 'requestTimeoutMs', 'runtime', 'pageRows', 'onProgress'])
+  const { pageRows = 20, onProgress, ...ofQuorum } = options
+  wholeNumber('pageRows', pageRows, [1, 1000])
+  callable('onProgress', onProgress)
   const quorum = quorumRows(members, ofQuorum)
   const all = await Promise.all(members.map(identityOf))
   const roster = checkedRoster(all)
@@ -53,7 +55,7 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   // A read ends when a majority has the record, and the emptied members are in none.
   let rows = 0
   for (const { member } of others) {
-    for await (const keys of keysOf(member)) {
+    for await (const keys of keysOf(member, pageRows)) {
       await Promise.all(keys.map((key) => quorum.load(key)))
       rows += keys.length
       callHook('onProgress', () => onProgress?.(rows))
@@ -83,11 +85,17 @@ function checkedRoster(all: readonly Shown[]): Roster {
   return roster
 }
 
-async function* keysOf(member: Rows): AsyncGenerator<readonly string[]> {
+async function* keysOf(member: Rows, most: number): AsyncGenerator<readonly string[]> {
+  if (!member.list) return
   let from: string | undefined
+  let hasIdentity = false
   do {
-    const page = await member.list?.({ prefix: '', from, most: PAGE_ROWS })
-    yield (page?.rows ?? []).map(({ key }) => key).filter(isRecordKey)
-    from = page?.next
+    const { rows, next } = await member.list({ prefix: '', from, most })
+    hasIdentity ||= rows.some(({ key }) => key === IDENTITY_KEY)
+    yield rows.map(({ key }) => key).filter(isRecordKey)
+    from = next
   } while (from !== undefined)
+  // As behind a wrapper that hides a client's prefix.
+  if (!hasIdentity)
+    throw configInvalid('members', `must list the rows that they load: ${member.name} has left out "${IDENTITY_KEY}".`)
 }

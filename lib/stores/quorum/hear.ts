@@ -8,8 +8,6 @@ export interface Question<A> {
   enough(answers: readonly A[]): boolean
   /** How long to wait for a majority, in milliseconds. */
   readonly timeoutMs: number
-  /** Asked when that time is over. If a member is at the second of two requests, all get the time once more. */
-  isHalfway?(): boolean
   /** The least that the others get once a majority has answered: a Redis is faster than a PostgreSQL that waits for its disk. */
   readonly patienceMs: number
   /** Counts as the time that the majority has taken, if it is longer. */
@@ -40,7 +38,7 @@ export function hear<A>(asked: readonly Promise<A>[], question: Question<A>, { c
     }
     let cancel = timer.after(timeoutMs, () => {
       // That the process stood still says nothing of the members: they get their time once more.
-      if (clock.monotonic() - sinceMs > timeoutMs + HELD_UP_MS || question.isHalfway?.()) cancel = timer.after(timeoutMs, done)
+      if (clock.monotonic() - sinceMs > timeoutMs + HELD_UP_MS) cancel = timer.after(timeoutMs, done)
       else done()
     })
     const look = (): void => {

@@ -67,8 +67,7 @@ export function sparingLaggards(members: readonly Rows[], timeoutMs: number, clo
     }
     return { ...member, load: (key) => ask(() => member.load(key)), swap: (...swap) => ask(() => member.swap(...swap)) }
   })
-  // An answer may have had two round trips, one of them for the member's identity.
   const isInTime = ({ hasFailed, tookMs, sinceMs }: Unanswered): boolean =>
-    !hasFailed && Math.max(tookMs / 2, clock.monotonic() - sinceMs) <= timeoutMs
+    !hasFailed && Math.max(tookMs, clock.monotonic() - sinceMs) <= timeoutMs
   return { members: spared, slowestMs: () => Math.max(...all.map(({ open }) => (isInTime(open) ? open.tookMs : 0))) }
 }

@@ -22,8 +22,6 @@ export interface Quorum {
   readonly clock: ServerClock
   readonly requestTimeoutMs: number
   readonly ages: Ages
-  /** Whether a member needs a second round trip for this key, since it must show its identity too. */
-  isHalfway(key: string): boolean
 }
 
 /** In milliseconds. */
@@ -92,9 +90,7 @@ class Acceptor {
    * request is refused by itself, and the next ballot is promised to us.
    */
   async accept(ballot: number, value: Row | undefined): Promise<Answer> {
-    // A value never makes a row: a member that has lost its data would seem to remember.
-    if (this.promised === 0) await this.prepare(ballot)
-    if (this.promised === 0 || this.promised > ballot) return this.read()
+    if (this.promised > ballot) return this.read()
     const next = { promised: ballot + 1, accepted: ballot, seat: this.#seat, value }
     const answer = await this.#swap(ballot, next)
     // A client library that sends twice is refused by its own first sending.
@@ -160,7 +156,6 @@ interface Hearing {
 /** Reads and changes one key. It does one thing at a time: two changes must not use the same ballot. */
 export class Proposer {
   readonly #quorum: Quorum
-  readonly #key: string
   readonly #acceptors: readonly Acceptor[]
   /** A majority has promised us this ballot, and we have not used it yet. 0: none. */
   #promised = 0
@@ -169,7 +164,6 @@ export class Proposer {
 
   constructor(quorum: Quorum, key: string) {
     this.#quorum = quorum
-    this.#key = key
     this.#acceptors = [...quorum.members.entries()].map((member) => new Acceptor(member, key, quorum.ages))
   }
 
@@ -249,8 +243,7 @@ export class Proposer {
       return count === 0 && phase === undefined && chosen(answers, majority) !== undefined
     }
     const sent = readClock(runtime.clock)
-    const isHalfway = (): boolean => this.#quorum.isHalfway(this.#key)
-    const heard = await hear(asked, { majority, enough, isHalfway, ...waits, timeoutMs: requestTimeoutMs }, runtime)
+    const heard = await hear(asked, { majority, enough, ...waits, timeoutMs: requestTimeoutMs }, runtime)
     this.#majorityMs = heard.majorityMs
     if (heard.answers.length < majority) {
       const fault = inDoubt ? undefined : heard.errors.find(isFault)

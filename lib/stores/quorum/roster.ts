@@ -1,7 +1,10 @@
-import { AlonceError } from '../../errors.ts'
+import { type AlonceError, isAlonceError } from '../../errors.ts'
+import type { ClockReading } from '../../records/time.ts'
 import type { Runtime } from '../../runtime.ts'
-import { type NextRow, type Row, type Rows, type Seen, type Swapped, unanswered } from '../rows/rows.ts'
-import { type Heard, hear, isFault } from './hear.ts'
+import { type Rows, type Seen, unanswered } from '../rows/rows.ts'
+import { longest, readClock } from '../server-clock.ts'
+import { found } from './found.ts'
+import { hear } from './hear.ts'
 import {
   countOn,
   IDENTITY_KEY,
@@ -15,7 +18,7 @@ import {
   type Shown,
   writeIdentity,
 } from './identity.ts'
-import { isRecordKey, isRegister, registerOf } from './register.ts'
+import { registerOf } from './register.ts'
 
 export interface RosterOptions {
   readonly requestTimeoutMs: number
@@ -24,81 +27,113 @@ export interface RosterOptions {
 }
 
 /**
+ * An identity vouches for the answers that come so soon after it, in milliseconds. To ask after each answer would leave no gap, but it
+ * costs a round trip for each new key: bursts took five times as long, and results missed the end of their invocations.
+ */
+const FRESH_MS = 100
+/** A client may never settle what it has lost. */
+const MAX_FOUNDING_MS = 30_000
+const NEEDS_ALL = 'A new quorum must reach all of its members once, and write to each'
+
+/**
  * The same members, of which only those answer that are on the quorum's roster.
  *
  * Paxos counts on acceptors that remember. A database that has lost its data, or a wrong one, says "I have accepted nothing", and with
- * one member that is behind it outvotes a payment. So that answer counts only if the member shows its identity afterwards. It gets no
- * value before it has, and so every other answer proves itself, but for the first of a process.
+ * one member that is behind it outvotes a payment. So that answer counts only together with the member's identity.
  */
-export function identified(members: readonly Rows[], options: RosterOptions): Identified {
+export function identified(members: readonly Rows[], options: RosterOptions): readonly Rows[] {
   const roll = new RollCall(members, options)
-  return { members: members.map((member, seat) => voter(member, seat, roll)), isHalfway: roll.isHalfway }
-}
-
-export interface Identified {
-  readonly members: readonly Rows[]
-  /** Whether a member has answered for this key, or shown its identity, and the other of the two is under way. */
-  isHalfway(key: string): boolean
-}
-
-function voter(member: Rows, seat: number, roll: RollCall): Rows {
-  const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue } = member
-  const list = member.list?.bind(member)
-  const load = (key: string): Promise<Seen> =>
-    roll.ask(seat, async () => {
-      const [seen] = await Promise.all([member.load(escaped(key)), roll.knows(seat) || roll.check(seat)])
-      if (isBlank(seen.row)) await roll.halfway(key, roll.check(seat))
-      return seen
-    })
-  const write = async (key: string, version: number | undefined, next: NextRow): Promise<Swapped> => {
-    const answer = await member.swap(escaped(key), version, next)
-    if (!isBlank(answer.applied === true ? next : answer.row)) return answer
-    await roll.halfway(key, roll.check(seat)).catch((error: unknown) => {
-      // It may have taken the value before it lost it.
-      throw answer.applied === 'unknown' ? unanswered(name, error, true) : error
-    })
-    return answer
-  }
-  const swap: Rows['swap'] = (key, ...rest) =>
-    roll.ask(seat, () =>
-      roll.knows(seat) ? write(key, ...rest) : roll.check(seat).then(() => roll.halfway(key, write(key, ...rest))),
-    )
-  return {
-    name,
-    maxBodyBytes,
-    maxResultBytes,
-    isSynchronous,
-    queue,
-    load,
-    swap,
-    watch: (watcher) => member.watch?.(watcher),
-    ...(member.purge && { purge: member.purge.bind(member) }),
-    // A list, too, says what is not there.
-    ...(list && { list: (query) => list(query).then((page) => roll.check(seat).then(() => page)) }),
-  }
+  return members.map((member, seat): Rows => {
+    const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue } = member
+    const voter = new Voter(() => roll.check(seat), options.runtime)
+    const list = member.list?.bind(member)
+    return {
+      name,
+      maxBodyBytes,
+      maxResultBytes,
+      isSynchronous,
+      queue,
+      async load(key) {
+        const beside = voter.refresh()
+        const seen = await member.load(escaped(key))
+        if (!roll.hasVote(seat) || isBlank(seen)) await voter.vouch(beside)
+        return seen
+      },
+      async swap(key, version, next) {
+        // Nothing is written to a stranger.
+        if (!roll.hasVote(seat)) await voter.refresh()
+        // Renewals and results go alone: the version that they name shows that the member remembers.
+        const beside = version === undefined ? voter.refresh() : undefined
+        const answer = await member.swap(escaped(key), version, next)
+        if (answer.applied === true ? version === undefined : isBlank(answer))
+          await voter.vouch(beside).catch((error: unknown) => {
+            throw answer.applied === false || registerOf(next).accepted === 0 ? error : unanswered(name, error, true)
+          })
+        return answer
+      },
+      watch: (watcher) => member.watch?.(watcher),
+      ...(member.purge && { purge: member.purge.bind(member) }),
+      // A list, too, says what is not there.
+      ...(list && { list: (query) => list(query).then((page) => roll.check(seat).then(() => page)) }),
+    }
+  })
 }
 
 /** A quorum may be a member of another one, which keeps an identity in it. */
 const escaped = (key: string): string => (key.startsWith(IDENTITY_KEY) ? `${key}+` : key)
 
-const isBlank = (row: Row | undefined): boolean => registerOf(row).accepted === 0
+const isBlank = ({ row }: Seen): boolean => registerOf(row).accepted === 0
 
-/** Enough to tell a store that has been in use. */
-const SAMPLE_ROWS = 10
-const NEEDS_ALL = 'A new quorum must reach all of its members once, and write to each'
+/** When one member has last shown its identity. */
+class Voter {
+  readonly #check: () => Promise<void>
+  readonly #runtime: Runtime
+  /** The last request for it, unless that has failed. */
+  #asked: { readonly at: ClockReading; readonly answer: Promise<void> } | undefined
+  #shownAt: ClockReading | undefined
+
+  constructor(check: () => Promise<void>, runtime: Runtime) {
+    this.#check = check
+    this.#runtime = runtime
+  }
+
+  /** Asks for it. Requests that leave at about the same time share the question. */
+  refresh(): Promise<void> {
+    const at = readClock(this.#runtime.clock)
+    if (this.#asked && longest(this.#asked.at, at) < FRESH_MS / 2) return this.#asked.answer
+    const answer = this.#check().then(() => {
+      this.#shownAt = readClock(this.#runtime.clock)
+    })
+    this.#asked = { at, answer }
+    answer.catch(() => {
+      this.#shownAt = undefined
+      if (this.#asked?.answer === answer) this.#asked = undefined
+    })
+    return answer
+  }
+
+  /** For an answer that has just come. `beside`: the question that left with its request. @throws AlonceError */
+  async vouch(beside: Promise<void> | undefined): Promise<void> {
+    const cameAt = readClock(this.#runtime.clock)
+    const isFresh = (): boolean => this.#shownAt !== undefined && longest(this.#shownAt, cameAt) < FRESH_MS
+    if (!isFresh()) await beside
+    if (!isFresh()) await this.refresh()
+  }
+}
 
 /** What one process knows of who the members are. */
 class RollCall {
   readonly #members: readonly Rows[]
   readonly #options: RosterOptions
   readonly #majority: number
-  /** The one of a majority. It never changes. */
+  /** The one that a majority holds. It never changes. */
   #roster: Roster | undefined
   #finding: Promise<Roster | undefined> | undefined
-  /** The id that each member has shown. Forgotten when a request fails: the next connection may lead elsewhere. */
-  readonly #ids: (string | undefined)[] = []
-  readonly #halfway = new Map<string, number>()
-  #hasWarned = false
+  /** By seat, from its last answer: the member's id, or why it has no vote. */
+  readonly #verdicts: (string | AlonceError | undefined)[] = []
+  /** The seats whose last answer is that of a connection that has failed since. */
+  readonly #silent = new Set<number>()
+  readonly #told = new Set<string>()
 
   constructor(members: readonly Rows[], options: RosterOptions) {
     this.#members = members
@@ -106,51 +141,44 @@ class RollCall {
     this.#majority = Math.floor(members.length / 2) + 1
   }
 
-  knows(seat: number): boolean {
-    return this.#ids[seat] !== undefined
+  hasVote(seat: number): boolean {
+    return typeof this.#verdicts[seat] === 'string'
   }
-
-  async ask<A>(seat: number, request: () => Promise<A>): Promise<A> {
-    try {
-      return await request()
-    } catch (error) {
-      this.#ids[seat] = undefined
-      throw error
-    }
-  }
-
-  /** Notes that a member has answered once for this key, until its `rest` has ended. */
-  halfway<A>(key: string, rest: Promise<A>): Promise<A> {
-    this.#halfway.set(key, (this.#halfway.get(key) ?? 0) + 1)
-    return rest.finally(() => {
-      const left = (this.#halfway.get(key) ?? 1) - 1
-      if (left === 0) this.#halfway.delete(key)
-      else this.#halfway.set(key, left)
-    })
-  }
-
-  isHalfway = (key: string): boolean => this.#halfway.has(key)
 
   /** @throws AlonceError unless this member has a vote */
   async check(seat: number): Promise<void> {
+    const { name } = this.#members[seat] as Rows
+    const verdict = await this.#verdictOn(seat).catch((error: unknown) => {
+      this.#silent.add(seat)
+      throw error
+    })
+    this.#silent.delete(seat)
+    const twin = this.#verdicts.findIndex((other, at) => other === verdict && at !== seat && !this.#silent.has(at))
+    const judged = twin < 0 ? verdict : namedTwice(seat, twin)
+    this.#verdicts[seat] = judged
+    if (typeof judged === 'string') return
+    if (this.#verdicts.filter((one) => isAlonceError(one)).length > this.#members.length - this.#majority) throw judged
+    // As a member that is away: a fault would end waits and elections, when a second one is away for a moment.
+    this.#tell(`the quorum has to do without ${name}: ${judged.message}`)
+    throw unanswered(name, judged, false)
+  }
+
+  async #verdictOn(seat: number): Promise<string | AlonceError> {
     const member = this.#members[seat] as Rows
     const wasKnown = this.#roster !== undefined
     let [shown, roster] = await Promise.all([identityOf(member), this.#roster ?? this.#find()])
-    // The quorum may have been founded since.
-    if (roster && !wasKnown && !shown.id) shown = await identityOf(member)
     if (!roster) throw unanswered(member.name, new Error(NEEDS_ALL), false)
-    if (!isOn(roster, shown)) throw notOnRoster(shown, seat)
+    // The quorum may have been founded since.
+    if (!(wasKnown || shown.roster)) shown = await identityOf(member)
+    if (!isOn(roster, shown)) return notOnRoster(shown, seat)
     if (roster !== this.#roster) throw unanswered(member.name, new Error('No majority has shown its identity'), false)
-    if (roster.length !== this.#members.length) throw otherSize(roster, this.#members.length)
+    if (roster.length !== this.#members.length) return otherSize(roster, this.#members.length)
+    // Its founder has reached only a majority.
     if (!shown.roster) shown = await writeIdentity(shown, { id: shown.id, roster })
-    if (!isOn(roster, shown)) throw notOnRoster(shown, seat)
-    if (!shown.roster) throw unanswered(member.name, new Error('It has not taken the roster'), false)
-    const twin = this.#ids.indexOf(shown.id)
-    if (twin >= 0 && twin !== seat) throw namedTwice(seat, twin)
-    this.#ids[seat] = shown.id
+    return shown.roster && isOn(roster, shown) ? shown.id : notOnRoster(shown, seat)
   }
 
-  /** The likeliest roster. It becomes ours if a majority is on it. */
+  /** The likeliest roster. It becomes ours if a majority holds it. */
   #find(): Promise<Roster | undefined> {
     this.#finding ??= this.#call().finally(() => {
       this.#finding = undefined
@@ -159,50 +187,32 @@ class RollCall {
   }
 
   async #call(): Promise<Roster | undefined> {
-    const isAgreed = (all: readonly Shown[]): boolean => countOn(rosterOf(all) ?? [], all) >= this.#majority
-    const { answers: all } = await this.#hear(this.#members.map(identityOf), isAgreed)
-    const found = rosterOf(all)
-    if (isAgreed(all)) this.#roster = found
-    if (found || all.length === 0) return found
-    // One that is away may be the last that knows the roster.
-    if (all.length === this.#members.length) this.#roster = await this.#found(all)
-    if (!this.#roster && !this.#hasWarned) {
-      this.#hasWarned = true
-      this.#options.warn(`alonce: the quorum can’t begin. ${NEEDS_ALL}. Run: alonce doctor`)
-    }
-    return this.#roster
-  }
-
-  /** Each member keeps the first id that it gets. So processes that begin at once make the same roster, and need no agreement. */
-  async #found(all: readonly Shown[]): Promise<Roster | undefined> {
-    const samples = await this.#hear(this.#members.map(async (member) => ({ member, isStore: await isStore(member) })))
-    const store = samples.answers.find((sample) => sample.isStore)
-    if (store) throw noEmptyMember(this.#members.indexOf(store.member))
-    const { random } = this.#options.runtime
-    const named = await this.#hear(all.map(async (shown) => (shown.id ? shown : writeIdentity(shown, { id: random.id() }))))
-    const fault = named.errors.find(isFault)
-    if (fault) throw fault
-    const ids = this.#members.map((member) => named.answers.find((shown) => shown.member === member)?.id)
-    if (ids.includes(undefined)) return undefined
-    for (const [seat, id] of ids.entries()) if (ids.indexOf(id) < seat) throw namedTwice(seat, ids.indexOf(id))
-    return (ids as string[]).toSorted()
-  }
-
-  /** By default it waits for all. */
-  #hear<A>(asked: readonly Promise<A>[], enough: (answers: readonly A[]) => boolean = () => false): Promise<Heard<A>> {
     const { requestTimeoutMs: timeoutMs, runtime } = this.#options
-    return hear(asked, { majority: this.#majority, enough, timeoutMs, patienceMs: timeoutMs }, runtime)
+    const majority = this.#majority
+    const enough = (all: readonly Shown[]): boolean =>
+      countOn(
+        rosterOf(all) ?? [],
+        all.filter(({ roster }) => roster),
+      ) >= majority
+    const { answers } = await hear(this.#members.map(identityOf), { majority, enough, timeoutMs, patienceMs: timeoutMs }, runtime)
+    if (enough(answers)) this.#roster = rosterOf(answers)
+    // One that is away may be the last that knows the roster.
+    else if (answers.length === this.#members.length) this.#roster = await this.#found()
+    const likeliest = this.#roster ?? rosterOf(answers)
+    if (!likeliest && answers.length > 0) this.#tell(`the quorum can’t begin. ${NEEDS_ALL}. Run: alonce doctor`)
+    return likeliest
+  }
+
+  #found(): Promise<Roster | undefined> {
+    const { random, timer } = this.#options.runtime
+    const late = Promise.withResolvers<undefined>()
+    const cancel = timer.after(MAX_FOUNDING_MS, () => late.resolve(undefined), 'background')
+    return Promise.race([found(this.#members, random), late.promise]).finally(cancel)
+  }
+
+  #tell(message: string): void {
+    if (this.#told.has(message)) return
+    this.#told.add(message)
+    this.#options.warn(`alonce: ${message}`)
   }
 }
-
-async function isStore(member: Rows): Promise<boolean> {
-  const page = await member.list?.({ prefix: '', from: undefined, most: SAMPLE_ROWS })
-  return page?.rows.some((row) => isRecordKey(row.key) && !isRegister(row)) === true
-}
-
-const noEmptyMember = (seat: number): AlonceError =>
-  new AlonceError(
-    'STORE_SCHEMA',
-    `Member ${seat + 1} has records of a store that is no quorum, and the others would outvote them. Keep its operations and locks on that store, and give a new quorum empty tables or prefixes.`,
-    { maybeApplied: false },
-  )

@@ -74,9 +74,9 @@ export function quorumRows(members: readonly Rows[], options: QuorumOptions = {}
   wholeNumber('requestTimeoutMs', requestTimeoutMs, [10, 60_000])
   checkMembers(members)
   const ages = { keepMs: keepMs ?? Number.POSITIVE_INFINITY, graceMs: DAY_MS, ballotMs: MAX_LATE_MS }
-  const { members: voters, isHalfway } = identified(members, { requestTimeoutMs, runtime, warn: emitWarning })
+  const voters = identified(members, { requestTimeoutMs, runtime, warn: emitWarning })
   const { members: spared, slowestMs } = sparingLaggards(voters.map(watched), requestTimeoutMs, runtime.clock)
-  return new QuorumRows(spared, { requestTimeoutMs, runtime, ages, isHalfway }, slowestMs)
+  return new QuorumRows(spared, { requestTimeoutMs, runtime, ages }, slowestMs)
 }
 
 /** The others hide that a member is misconfigured, until one of them fails too: so this is said once. */
@@ -159,7 +159,7 @@ export class QuorumRows implements Rows {
 
   constructor(
     members: readonly Rows[],
-    options: Pick<Quorum, 'requestTimeoutMs' | 'runtime' | 'ages' | 'isHalfway'>,
+    options: Pick<Quorum, 'requestTimeoutMs' | 'runtime' | 'ages'>,
     slowestMs: () => number = () => 0,
   ) {
     this.#slowestMs = slowestMs

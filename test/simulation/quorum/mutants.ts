@@ -37,8 +37,8 @@ export const quorumMutants: readonly Mutant[] = [
   {
     name: 'accepts under a smaller ballot than was promised',
     file: paxos,
-    find: '|| this.promised > ballot) return this.read()',
-    replace: '|| this.promised > ballot) await this.read()',
+    find: 'if (this.promised > ballot) return this.read()',
+    replace: 'if (this.promised > ballot) await this.read()',
   },
   {
     name: 'takes what members once said for an answer',
@@ -97,20 +97,14 @@ export const quorumMutants: readonly Mutant[] = [
   {
     name: 'believes any member that it has no row',
     file: roster,
-    find: 'if (isBlank(seen.row))',
-    replace: 'if (!seen)',
+    find: ' || isBlank(seen)) await',
+    replace: ') await',
   },
   {
-    name: 'takes a first promise from any member',
+    name: 'lets an identity vouch for ever',
     file: roster,
-    find: 'if (!isBlank(answer.applied === true ? next : answer.row)) return answer',
-    replace: 'if (answer) return answer',
-  },
-  {
-    name: 'makes a row with a value',
-    file: paxos,
-    find: 'if (this.promised === 0) await this.prepare(ballot)\n    if (this.promised === 0 || ',
-    replace: 'if (',
+    find: 'const FRESH_MS = 100',
+    replace: 'const FRESH_MS = Number.POSITIVE_INFINITY',
   },
   {
     name: 'a database that has lost its data is admitted at once',

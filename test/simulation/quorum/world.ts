@@ -16,8 +16,8 @@ const AGES = { keepMs: 1500, graceMs: 1200, ballotMs: 400 }
 const MAX_OFFSET_MS = 150
 /** A database that has lost its data is admitted after this time, when all that it had promised and accepted is forgotten. */
 const OUT_MS = AGES.keepMs + 2 * AGES.ballotMs
-/** Until it answers again, empty. */
-const RESTART_MS = 5
+/** Until it answers again, empty. An identity that it has shown before vouches for 100 ms, and may take 150 ms to arrive. */
+const RESTART_MS = 260
 const REQUEST_TIMEOUT_MS = 100
 /** A value lasts so long by everybody's clock. */
 const SURE_MS = AGES.keepMs - AGES.ballotMs - 2 * MAX_OFFSET_MS
@@ -256,8 +256,7 @@ class QuorumWorld {
 
 function open({ members, runtime }: Ports): Rows {
   const options = { runtime, requestTimeoutMs: REQUEST_TIMEOUT_MS }
-  const { members: voters, isHalfway } = identified(members, { ...options, warn: () => undefined })
-  return new QuorumRows(voters, { ...options, ages: AGES, isHalfway })
+  return new QuorumRows(identified(members, { ...options, warn: () => undefined }), { ...options, ages: AGES })
 }
 
 /** A client library that lost its connection, and sends again: it can't tell whether its first sending was applied. */
