@@ -20,6 +20,7 @@ import { idempotentBatch } from 'alonce/batch'
 import { httpIdempotency } from 'alonce/http'
 import middy6 from 'middy6'
 import { describe, expect, test, vi } from 'vitest'
+import { onceKey } from '../../lib/idempotency/key.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 
 const context: LambdaContext = { getRemainingTimeInMillis: () => 30_000 }
@@ -411,4 +412,20 @@ test('an async iterable is no fingerprint: all would be the same', async () => {
   const pay = makeIdempotent(charge, { store: memoryStore(), operation: 'pay', key: () => 'k', fingerprint })
   await expect(pay()).rejects.toThrow('JSON does not show whole')
   expect(charge).not.toHaveBeenCalled()
+})
+
+test('I59 reconcile may not hand on a provider’s answer that happens to have a result', async () => {
+  const store = memoryStore()
+  const key = onceKey('pay', { key: 'k' })
+  await store.execute({ type: 'once.begin', key, owner: 'dead', leaseMs: 100, retainMs: 86_400_000, hold: true })
+  const answer = { success: false, errors: ['not found'], result: null }
+  const options = {
+    store,
+    operation: 'pay',
+    key: 'k',
+    waitMs: 30_000,
+    onCrash: { reconcile: () => answer },
+    onEvent: () => undefined,
+  }
+  await expect(withIdempotency(options, () => 'charged')).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onCrash' })
 })

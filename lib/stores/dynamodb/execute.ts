@@ -1,7 +1,7 @@
 import { AlonceError, invariant, isAlonceError } from '../../errors.ts'
 import type { Command, Reply } from '../../records/command.ts'
 import type { AlonceRecord, RecordKey } from '../../records/record.ts'
-import type { Moment } from '../../records/time.ts'
+import type { Interval, Moment } from '../../records/time.ts'
 import type { Call } from '../call.ts'
 import type { ConditionalWrite } from './expression.ts'
 import type { Rules } from './item.ts'
@@ -15,6 +15,8 @@ interface Task {
   readonly call: Call
   /** Of the first request. Every later one says the same. */
   readonly moment: Moment
+  /** The time, with what the answers since have told. */
+  now(): Interval
 }
 
 /** The record as a consistent read has shown it; `undefined`: there is none. */
@@ -41,7 +43,7 @@ export class CommandRun {
    * A begin is for a new key, or else the refusal brings the record along. So it only ever writes where there is no record, or over the
    * very version that was read, and a late copy of it begins nothing while there is a record.
    *
-   * @returns `undefined` if its moment has become too old: it must be sent anew. One that asks for a lease fails then.
+   * @returns `undefined` if its moment was wrong or has become too old: it must be sent anew. In the latter case, one that asks for a lease fails.
    */
   async run(seen?: Seen): Promise<Reply | undefined> {
     try {
@@ -56,7 +58,7 @@ export class CommandRun {
     }
   }
 
-  async #run(seen: Seen | undefined): Promise<Reply> {
+  async #run(seen: Seen | undefined): Promise<Reply | undefined> {
     const { command, rules, moment } = this.#task
     if (seen) return this.#applyByVersion(seen.record)
     if (command.type === 'once.begin') return this.#applyByVersion(undefined)
@@ -78,13 +80,15 @@ export class CommandRun {
   /**
    * Applies the transition to the record as it was read, and writes the outcome if the record is still the same. If not, again.
    */
-  async #applyByVersion(first: AlonceRecord | undefined): Promise<Reply> {
-    const { command, rules, call, moment } = this.#task
+  async #applyByVersion(first: AlonceRecord | undefined): Promise<Reply | undefined> {
+    const { command, rules, call, moment, now } = this.#task
     let before = first
     let wasConditional = false
     for (let round = 0; round < MAX_ROUNDS; round++) {
       const { record, reply } = rules.transition(before, command, { ...moment, resent: call.resent })
       if (record === undefined || record === before) return reply
+      // Both of our clocks had run ahead, and a live lease would seem to have ended.
+      if (now().latest < moment.earliest) return undefined
       // Never twice in a row: if something that the condition does not allow for was in the way, it still is.
       const write: ConditionalWrite | undefined =
         before && !wasConditional ? rules.writeAfterRead?.(before, command, { outcome: reply.outcome, moment }) : undefined

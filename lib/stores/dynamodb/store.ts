@@ -107,11 +107,12 @@ class DynamoDBStore implements Store {
     const { key } = command
     const { at } = call
     const sent = this.#values ? await this.#values.storeSeparately<Command>(command, this.now(at).latest, call) : command
-    const task = { command: sent, rules: this.#rulesFor(key), call, moment: this.#clock.moment(call.at, options) }
+    const moment = this.#clock.moment(call.at, options)
+    const task = { command: sent, rules: this.#rulesFor(key), call, moment, now: () => this.now() }
     call.timedAt = at
     const reply = await new CommandRun(this.#head(key, call), task).run(seen)
     call.timedAt = undefined
-    if (!reply) return this.#execute(command, call, { ...options, resent: call.resent, firstSentAtMs: task.moment.sentAtMs })
+    if (!reply) return this.#execute(command, call, { ...options, resent: call.resent, firstSentAtMs: moment.sentAtMs })
     if (call.resent) options.onCopy?.()
     options.onDecision?.(reply)
     return (this.#values ? await this.#values.load(sent, reply, call) : reply) as ReplyTo<C>

@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { describe, expect, test } from 'vitest'
 import { withIdempotency } from '../../../lib/index.ts'
 import type { LockAcquire, Replies } from '../../../lib/records/command.ts'
@@ -374,3 +375,23 @@ test.skipIf(dynamodbMissing)('L3 a block of the process between a call and its r
   await read
   expect(store.now().latest - (world.now + blockedMs)).toBeLessThanOrEqual(1100)
 })
+
+test.skipIf(dynamodbMissing)(
+  'I16 a duplicate whose clocks have both run ahead goes by the time that its refusal tells',
+  async () => {
+    const { world, shared, process } = await stage()
+    const client = world.client()
+    let aheadMs = 0
+    const { wall, monotonic } = client.clock
+    const clock = { wall: () => wall() + aheadMs, monotonic: () => monotonic() + aheadMs }
+    const { store } = shared.connect(client, { runtime: { clock, random: client.random, timer: client.timer } })
+    await store.read(lock)
+    const options = { operation: 'pay', key: 'p1' }
+    const outside = AsyncLocalStorage.snapshot()
+    const duplicate = await withIdempotency({ ...options, store: process().store }, () => {
+      aheadMs = 65_000
+      return outside(() => withIdempotency({ ...options, store }, () => 'ran twice').catch(({ code }) => code))
+    })
+    expect(duplicate).toBe('IN_PROGRESS')
+  },
+)
