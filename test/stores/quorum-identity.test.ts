@@ -1,4 +1,4 @@
-import { AlonceError, withIdempotency, withLock } from 'alonce'
+import { AlonceError, acquireLock, withIdempotency, withLock } from 'alonce'
 import { admitMembers, type QuorumStoreOptions, quorumRows, quorumStore } from 'alonce/quorum'
 import { redisRows } from 'alonce/redis'
 import { type Rows, rowStore, unanswered } from 'alonce/rows'
@@ -86,6 +86,53 @@ describe('a member that has lost its data', () => {
     network.away = 'c'
     const read = start([resending, ...others]).store.read(onceKey('pay', { key: 'p' }))
     await expect(world.run(read)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
+  test('V1 gets no value from a process that had not reached it for that key: it would seem to remember', async () => {
+    const { world, database, network, start, paidWithoutB } = stage()
+    const { store } = await paidWithoutB()
+    network.away = 'a'
+    const lock = await world.run(acquireLock({ store, key: 'held' }))
+    network.away = ''
+    database('a').lose()
+    await world.advance(1000)
+    await world.run(lock.release())
+    await world.settle()
+    expect([database('a').peek('lock/held'), await start('abc').pay('p')]).toEqual([undefined, 1])
+  })
+
+  test('V1 has no vote though the caller has sorted its list of members since', async () => {
+    const { database, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    const list = members('acb')
+    const { pay } = start(list)
+    list.reverse()
+    database('a').lose()
+    expect(await pay('p')).toBe(1)
+    expect(database('a').peek(onceKey('pay', { key: 'p' }))).toBeUndefined()
+    expect(process.emitWarning).toHaveBeenCalledWith(expect.stringContaining('without a: Member 1 has lost'))
+  })
+
+  test('V1 is not vouched for by an answer that has lain in a socket while the process stood still', async () => {
+    const { world, database, network, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    const [a, ...others] = members('abc') as [Rows, ...Rows[]]
+    let lying: Promise<void> | undefined
+    const load: Rows['load'] = (key) =>
+      a.load(key).then(async (seen) => (key === 'quorum' ? Promise.resolve(lying).then(() => seen) : seen))
+    const { store } = start([{ ...a, load }, ...others])
+    await world.run(store.read(lockKey('earlier')))
+    await world.advance(1000)
+    const socket = Promise.withResolvers<void>()
+    lying = socket.promise
+    await world.run(store.read(lockKey('earlier')))
+    database('a').lose()
+    await world.advance(700)
+    lying = sleep(world.client().timer, 5)
+    socket.resolve()
+    await world.settle()
+    network.away = 'c'
+    await expect(world.run(store.read(onceKey('pay', { key: 'p' })))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
   })
 
   test('V1 two of three found no new quorum, whether the third answers or not', async () => {
@@ -186,7 +233,7 @@ describe('a new quorum', () => {
     },
   )
 
-  test('V1 finds the records of a store among other keys, and does not begin while it can’t look', async () => {
+  test('V1 finds the records of a store among other keys, also if its first look fails', async () => {
     const { world, database, start } = stage()
     const filler = { version: world.now, body: '', purgeAtMs: undefined, untilMs: EVER }
     for (let n = 0; n < 2000; n++) await database('a').swap(`cache/${n}`, undefined, filler)
@@ -195,6 +242,12 @@ describe('a new quorum', () => {
     )
     vi.spyOn(database('a'), 'list').mockRejectedValueOnce(unanswered('a', new Error('reset'), false))
     expect(await start('abc').pay('p')).toMatchObject(refusal('STORE_SCHEMA', 'Member 1 has records of a store'))
+  })
+
+  test('begins with a member that answers but never lists, as behind a proxy without SCAN', async () => {
+    const { database, start } = stage()
+    vi.spyOn(database('a'), 'list').mockRejectedValue(unanswered('a', new Error('closed'), false))
+    expect(await start('abc').pay('p')).toBe(1)
   })
 
   test.each([1, 2, 3, 4, 5])('is finished by the next process if the first has died after %i writes', async (writes) => {
@@ -256,11 +309,37 @@ test('I45 identities cost a first call no round trip, and a burst one request fo
   expect([world.now - sinceMs, load.mock.calls.filter(([key]) => key === 'quorum').length]).toEqual([3 * 300, 1])
 })
 
+test.each(['refused', 'left unanswered'])('I33 one connection to each member will do, if further logins are %s', async (how) => {
+  const { world, network, members, start, paidWithoutB } = stage()
+  await paidWithoutB()
+  network.tripMs = 5
+  const single = members('abc').map((rows): Rows => {
+    let isBusy = false
+    const login = (): Promise<never> =>
+      how === 'refused'
+        ? Promise.reject(unanswered(rows.name, new Error('too many clients'), false))
+        : new Promise(() => undefined)
+    const through = <A>(request: () => Promise<A>): Promise<A> => {
+      if (isBusy) return login()
+      isBusy = true
+      return request().finally(() => {
+        isBusy = false
+      })
+    }
+    return { ...rows, load: (key) => through(() => rows.load(key)), swap: (...swap) => through(() => rows.swap(...swap)) }
+  })
+  const { pay } = start(single)
+  const paid = []
+  for (const key of 'pqq') paid.push(await world.advance(1000).then(() => pay(key, { onStoreUnavailable: 'run-unprotected' })))
+  expect(paid).toEqual([1, 2, 2])
+})
+
 describe('admitMembers', () => {
   test('O14 brings each record to the others, and gives the vote back, in processes that have run on too', async () => {
     const { world, database, network, members, paidWithoutB } = stage()
     const { pay } = await paidWithoutB()
     database('a').lose()
+    await world.advance(100)
     expect(await pay('q')).toBe(2)
     const onProgress = vi.fn()
     const admitted = await world.run(admitMembers(members('abc'), { runtime: world.client(), onProgress }))
@@ -311,6 +390,27 @@ describe('admitMembers', () => {
     expect([database('x').peek('quorum'), list.mock.lastCall?.[0].most]).toEqual([undefined, 2])
   })
 
+  test('O14 refuses a database that has records, and a quorum whose keys it does not know', async () => {
+    const { world, database, members, start, paidWithoutB } = stage()
+    const runtime = world.client()
+    await paidWithoutB()
+    await start('xyz').pay('p')
+    database('x').delete('quorum')
+    await expect(world.run(admitMembers(members('xbc'), { runtime }))).rejects.toMatchObject(
+      refusal('STORE_SCHEMA', 'Member 1 has'),
+    )
+    const row = { version: world.now, body: 'paid', purgeAtMs: undefined, untilMs: EVER }
+    await world.run(quorumRows(members('klm'), { runtime }).swap('eu/once/pay/p', undefined, row))
+    await expect(world.run(admitMembers(members('nlm'), { runtime }))).rejects.toMatchObject(refusal('CONFIG_INVALID', 'prefix'))
+  })
+
+  test('O14 names a row that it can’t read', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    await paidWithoutB()
+    await world.run(withLock({ store: rowStore(database('b'), { runtime: world.client() }), key: 'stray' }, () => undefined))
+    await expect(world.run(admitMembers(members('xbc'), { runtime: world.client() }))).rejects.toThrow('lock/stray')
+  })
+
   test('a cluster of Redis has no list: it would be that of one shard', () => {
     const call = async () => null
     expect([redisRows({ client: { call } }).list, redisRows({ client: { call, nodes: () => [] } }).list]).toEqual([
@@ -319,12 +419,16 @@ describe('admitMembers', () => {
     ])
   })
 
-  test('O14 members that can’t list their rows need a keepMs', async () => {
+  test('O14 members that can’t list their rows need a keepMs, and word that it has passed', async () => {
     const { world, members, paidWithoutB } = stage()
     const keepMs = 3 * DAY_MS
     await paidWithoutB('abc', { keepMs })
     const unlisted = members('xbc').map(({ list: _, ...rows }) => rows)
-    await expect(admitMembers(unlisted)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'members' })
-    expect(await world.run(admitMembers(unlisted, { keepMs, runtime: world.client() }))).toEqual({ members: [1], rows: 0 })
+    for (const options of [{}, { keepMs }, { hasWaited: true }])
+      await expect(admitMembers(unlisted, options)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'members' })
+    expect(await world.run(admitMembers(unlisted, { keepMs, hasWaited: true, runtime: world.client() }))).toEqual({
+      members: [1],
+      rows: 0,
+    })
   })
 })

@@ -127,6 +127,9 @@ function sharedAddress(member: Database, members: readonly Database[]): readonly
   return [{ check: 'address', severity: 'note', found, remedy }]
 }
 
+const BRING_BACK =
+  'Start those that are away, with all of their data. Restore no backup of a single member: one that has lost its data needs alonce admit.'
+
 function majorityFinding(shown: readonly (Shown | undefined)[], faults: readonly unknown[]): Finding {
   const check = 'quorum.majority'
   const members = shown.length
@@ -134,14 +137,18 @@ function majorityFinding(shown: readonly (Shown | undefined)[], faults: readonly
   const found = `${answered} of ${members} members ${faults.some(Boolean) ? 'answer and have a vote' : 'answer'}`
   if (answered === members) return { check, severity: 'ok', found }
   if (answered > members / 2 && !shown.some((one) => one?.roster))
-    return { check, severity: 'error', found: `${found}, and a new quorum needs all of them once`, remedy: 'Start the others.' }
-  if (answered > members / 2)
-    return { check, severity: 'warning', found, remedy: 'Bring the others back with their data: the next failure may stop it.' }
+    return {
+      check,
+      severity: 'error',
+      found: `${found}, and a new quorum needs all of them once`,
+      remedy: 'Start the others, with their data.',
+    }
+  if (answered > members / 2) return { check, severity: 'warning', found, remedy: `The next failure may stop it. ${BRING_BACK}` }
   return {
     check,
     severity: 'error',
     found: `${found}, which is no majority: nothing can be locked`,
-    remedy: 'Bring the others back with their data.',
+    remedy: BRING_BACK,
   }
 }
 

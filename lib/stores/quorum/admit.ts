@@ -1,7 +1,8 @@
-import { callable, refuseUnknown, wholeNumber } from '../../check.ts'
-import { AlonceError, configInvalid } from '../../errors.ts'
+import { callable, flag, refuseUnknown, wholeNumber } from '../../check.ts'
+import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
 import type { Rows } from '../rows/rows.ts'
+import { contentOf } from './found.ts'
 import {
   countOn,
   IDENTITY_KEY,
@@ -18,6 +19,8 @@ import { isRecordKey } from './register.ts'
 import { type QuorumOptions, quorumRows } from './store.ts'
 
 export interface AdmitOptions extends QuorumOptions {
+  /** `keepMs` and two hours have passed since the loss. Needed if a member has no `list`: nothing is copied from it. Default: `false`. */
+  readonly hasWaited?: boolean | undefined
   /** How many rows to read at a time, with their results: fewer where results are large and a line is slow. Default: 20. */
   readonly pageRows?: number | undefined
   /** Told how many rows have been read so far. */
@@ -39,8 +42,8 @@ export interface Admitted {
  * @throws AlonceError `CONFIG_INVALID`, `STORE_NOT_FOUND` if no majority has kept its data, and what the members throw
  */
 export async function admitMembers(members: readonly Rows[], options: AdmitOptions = {}): Promise<Admitted> {
-  refuseUnknown(options, 'admitMembers', ['keepMs', 'requestTimeoutMs', 'runtime', 'pageRows', 'onProgress'])
-  const { pageRows = 20, onProgress, ...ofQuorum } = options
+  refuseUnknown(options, 'admitMembers', ['keepMs', 'requestTimeoutMs', 'runtime', 'hasWaited', 'pageRows', 'onProgress'])
+  const { hasWaited, pageRows = 20, onProgress, ...ofQuorum } = options
   wholeNumber('pageRows', pageRows, [1, 1000])
   callable('onProgress', onProgress)
   const quorum = quorumRows(members, ofQuorum)
@@ -49,14 +52,18 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   const emptied = all.filter((shown) => !isOn(roster, shown))
   if (emptied.length === 0) return { members: [], rows: 0 }
   const others = all.filter((shown) => isOn(roster, shown))
-  if (options.keepMs === undefined && others.some(({ member }) => !member.list))
-    throw configInvalid('members', 'must list their rows, unless the quorum has a keepMs: records would be lost.')
+  if (!(flag('hasWaited', hasWaited) && options.keepMs !== undefined) && others.some(({ member }) => !member.list))
+    throw configInvalid(
+      'members',
+      'must list their rows, or records would be lost. With a keepMs, wait for it, and set hasWaited.',
+    )
+  for (const shown of emptied) await refuseRecords(shown.member, all.indexOf(shown))
 
   // A read ends when a majority has the record, and the emptied members are in none.
   let rows = 0
   for (const { member } of others) {
     for await (const keys of keysOf(member, pageRows)) {
-      await Promise.all(keys.map((key) => quorum.load(key)))
+      await Promise.all(keys.map((key) => quorum.load(key).catch((error) => Promise.reject(naming(key, error)))))
       rows += keys.length
       callHook('onProgress', () => onProgress?.(rows))
     }
@@ -70,6 +77,17 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   const fault = whyNoVote(await Promise.all(members.map(identityOf))).find(Boolean)
   if (fault) throw fault
   return { members: emptied.map((shown) => all.indexOf(shown) + 1), rows }
+}
+
+const naming = (key: string, error: unknown): unknown =>
+  isAlonceError(error, 'STORE_SCHEMA') ? new AlonceError(error.code, `${key}: ${error.message}`, { cause: error }) : error
+
+async function refuseRecords(member: Rows, seat: number): Promise<void> {
+  if ((await contentOf(member)).startsWith('records'))
+    throw new AlonceError(
+      'STORE_SCHEMA',
+      `Member ${seat + 1} has records, and no identity. If it is the right database, empty it first.`,
+    )
 }
 
 function checkedRoster(all: readonly Shown[]): Roster {
@@ -88,14 +106,18 @@ function checkedRoster(all: readonly Shown[]): Roster {
 async function* keysOf(member: Rows, most: number): AsyncGenerator<readonly string[]> {
   if (!member.list) return
   let from: string | undefined
-  let hasIdentity = false
+  const kinds = new Set<ReturnType<typeof kindOf>>()
   do {
     const { rows, next } = await member.list({ prefix: '', from, most })
-    hasIdentity ||= rows.some(({ key }) => key === IDENTITY_KEY)
+    for (const { key } of rows) kinds.add(kindOf(key))
     yield rows.map(({ key }) => key).filter(isRecordKey)
     from = next
   } while (from !== undefined)
   // As behind a wrapper that hides a client's prefix.
-  if (!hasIdentity)
+  if (!kinds.has('identity'))
     throw configInvalid('members', `must list the rows that they load: ${member.name} has left out "${IDENTITY_KEY}".`)
+  if (kinds.has('other') && !kinds.has('record'))
+    throw configInvalid('members', `have only rows that are no records. Put a prefix on each member, not around the quorum.`)
 }
+
+const kindOf = (key: string) => (key === IDENTITY_KEY ? 'identity' : isRecordKey(key) ? 'record' : 'other')

@@ -1,9 +1,9 @@
 import { AlonceError } from '../../errors.ts'
 import type { Random } from '../../runtime.ts'
-import type { Rows } from '../rows/rows.ts'
+import type { ListedRows, ListRows, Rows } from '../rows/rows.ts'
 import { isFault } from './hear.ts'
 import { EMPTIED, identityOf, isOn, namedTwice, type Roster, rosterOf, type Shown, writeIdentity } from './identity.ts'
-import { isRecordKey, isRegister } from './register.ts'
+import { isRecordKey, isRegister, registerOf } from './register.ts'
 
 /**
  * Founds a quorum, or finishes what another process has begun. Each member keeps the first id that it gets, so processes with the same
@@ -41,20 +41,32 @@ type Content = 'nothing' | 'records of a store' | 'records of a quorum' | 'unkno
 /** Redis goes through the keys of others too. A row has its whole result, so few are asked for while there may be many. */
 const SAMPLE_PAGES = [10, 300, 10_000]
 
-async function contentOf(member: Rows): Promise<Content> {
+export async function contentOf(member: Rows): Promise<Content> {
   let from: string | undefined
   for (const most of SAMPLE_PAGES) {
-    const page = await member.list?.({ prefix: '', from, most }).catch((error: unknown) => {
-      // It may not list, or has other keys under its prefix.
-      if (!isFault(error)) throw error
-    })
+    const page = await pageOf(member, { prefix: '', from, most })
     if (!page) break
-    const records = page.rows.filter(({ key }) => isRecordKey(key))
+    const records = page.rows.filter((row) => isRecordKey(row.key) && (!isRegister(row) || registerOf(row).accepted > 0))
     if (records.length > 0) return records.every(isRegister) ? 'records of a quorum' : 'records of a store'
     if (page.next === undefined) return 'nothing'
     from = page.next
   }
   return 'unknown'
+}
+
+const LIST_TRIES = 3
+
+/** `undefined` if it may not list, has other keys under its prefix, or answers all but lists, as a proxy without `SCAN` does. */
+async function pageOf(member: Rows, query: ListRows): Promise<ListedRows | undefined> {
+  for (let tries = 0; tries < LIST_TRIES; tries++) {
+    try {
+      return await member.list?.(query)
+    } catch (error) {
+      if (isFault(error)) break
+      await identityOf(member)
+    }
+  }
+  return undefined
 }
 
 /** The empty members would outvote the records of the others. */

@@ -19,6 +19,7 @@ import {
   writeIdentity,
 } from './identity.ts'
 import { registerOf } from './register.ts'
+import { FRESH_MS, Voter } from './voter.ts'
 
 export interface RosterOptions {
   readonly requestTimeoutMs: number
@@ -26,11 +27,6 @@ export interface RosterOptions {
   warn(message: string): void
 }
 
-/**
- * An identity vouches for the answers that come so soon after it, in milliseconds. To ask after each answer would leave no gap, but it
- * costs a round trip for each new key: bursts took five times as long, and results missed the end of their invocations.
- */
-const FRESH_MS = 100
 /** A client may never settle what it has lost. */
 const MAX_FOUNDING_MS = 30_000
 const NEEDS_ALL = 'A new quorum must reach all of its members once, and write to each'
@@ -42,7 +38,7 @@ const NEEDS_ALL = 'A new quorum must reach all of its members once, and write to
  * one member that is behind it outvotes a payment. So that answer counts only together with the member's identity.
  */
 export function identified(members: readonly Rows[], options: RosterOptions): readonly Rows[] {
-  const roll = new RollCall(members, options)
+  const roll = new RollCall([...members], options)
   return members.map((member, seat): Rows => {
     const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue } = member
     const voter = new Voter(() => roll.check(seat), options.runtime)
@@ -54,19 +50,22 @@ export function identified(members: readonly Rows[], options: RosterOptions): re
       isSynchronous,
       queue,
       async load(key) {
-        const beside = voter.refresh()
-        const seen = await member.load(escaped(key))
-        if (!roll.hasVote(seat) || isBlank(seen)) await voter.vouch(beside)
+        // The request first: it is the one to get a pool's last connection.
+        const [loading, vouch] = [member.load(escaped(key)), voter.beside()]
+        const seen = await loading
+        if (!roll.hasVote(seat) || isBlank(seen)) await vouch()
         return seen
       },
       async swap(key, version, next) {
-        // Nothing is written to a stranger.
-        if (!roll.hasVote(seat)) await voter.refresh()
+        const isFirstValue = version === undefined && registerOf(next).accepted > 0
+        // Nothing is written to a stranger, and no first value to a member that may be empty: it would seem to remember.
+        if (!roll.hasVote(seat) || isFirstValue) await voter.vouch()
+        const swapping = member.swap(escaped(key), version, next)
         // Renewals and results go alone: the version that they name shows that the member remembers.
-        const beside = version === undefined ? voter.refresh() : undefined
-        const answer = await member.swap(escaped(key), version, next)
+        const vouch = version === undefined ? voter.beside() : () => voter.vouch()
+        const answer = await swapping
         if (answer.applied === true ? version === undefined : isBlank(answer))
-          await voter.vouch(beside).catch((error: unknown) => {
+          await vouch().catch((error: unknown) => {
             throw answer.applied === false || registerOf(next).accepted === 0 ? error : unanswered(name, error, true)
           })
         return answer
@@ -84,42 +83,8 @@ const escaped = (key: string): string => (key.startsWith(IDENTITY_KEY) ? `${key}
 
 const isBlank = ({ row }: Seen): boolean => registerOf(row).accepted === 0
 
-/** When one member has last shown its identity. */
-class Voter {
-  readonly #check: () => Promise<void>
-  readonly #runtime: Runtime
-  /** The last request for it, unless that has failed. */
-  #asked: { readonly at: ClockReading; readonly answer: Promise<void> } | undefined
-  #shownAt: ClockReading | undefined
-
-  constructor(check: () => Promise<void>, runtime: Runtime) {
-    this.#check = check
-    this.#runtime = runtime
-  }
-
-  /** Asks for it. Requests that leave at about the same time share the question. */
-  refresh(): Promise<void> {
-    const at = readClock(this.#runtime.clock)
-    if (this.#asked && longest(this.#asked.at, at) < FRESH_MS / 2) return this.#asked.answer
-    const answer = this.#check().then(() => {
-      this.#shownAt = readClock(this.#runtime.clock)
-    })
-    this.#asked = { at, answer }
-    answer.catch(() => {
-      this.#shownAt = undefined
-      if (this.#asked?.answer === answer) this.#asked = undefined
-    })
-    return answer
-  }
-
-  /** For an answer that has just come. `beside`: the question that left with its request. @throws AlonceError */
-  async vouch(beside: Promise<void> | undefined): Promise<void> {
-    const cameAt = readClock(this.#runtime.clock)
-    const isFresh = (): boolean => this.#shownAt !== undefined && longest(this.#shownAt, cameAt) < FRESH_MS
-    if (!isFresh()) await beside
-    if (!isFresh()) await this.refresh()
-  }
-}
+/** `at`: when the answer came. */
+type Look = Shown & { readonly at: ClockReading }
 
 /** What one process knows of who the members are. */
 class RollCall {
@@ -129,6 +94,8 @@ class RollCall {
   /** The one that a majority holds. It never changes. */
   #roster: Roster | undefined
   #finding: Promise<Roster | undefined> | undefined
+  /** The requests of that search, by seat. */
+  #looks: readonly Promise<Look>[] = []
   /** By seat, from its last answer: the member's id, or why it has no vote. */
   readonly #verdicts: (string | AlonceError | undefined)[] = []
   /** The seats whose last answer is that of a connection that has failed since. */
@@ -165,11 +132,15 @@ class RollCall {
 
   async #verdictOn(seat: number): Promise<string | AlonceError> {
     const member = this.#members[seat] as Rows
+    const { clock } = this.#options.runtime
     const wasKnown = this.#roster !== undefined
-    let [shown, roster] = await Promise.all([identityOf(member), this.#roster ?? this.#find()])
+    const finding = this.#roster ?? this.#find()
+    // One request for both questions: a pool may have one connection.
+    const [look, roster] = await Promise.all([(!wasKnown && this.#looks[seat]) || this.#look(member), finding])
     if (!roster) throw unanswered(member.name, new Error(NEEDS_ALL), false)
-    // The quorum may have been founded since.
-    if (!(wasKnown || shown.roster)) shown = await identityOf(member)
+    // The quorum may have been founded since, or the others were slow.
+    const isCurrent = wasKnown || (look.roster && longest(look.at, readClock(clock)) < FRESH_MS / 2)
+    let shown = isCurrent ? look : await identityOf(member)
     if (!isOn(roster, shown)) return notOnRoster(shown, seat)
     if (roster !== this.#roster) throw unanswered(member.name, new Error('No majority has shown its identity'), false)
     if (roster.length !== this.#members.length) return otherSize(roster, this.#members.length)
@@ -177,6 +148,8 @@ class RollCall {
     if (!shown.roster) shown = await writeIdentity(shown, { id: shown.id, roster })
     return shown.roster && isOn(roster, shown) ? shown.id : notOnRoster(shown, seat)
   }
+
+  #look = async (member: Rows): Promise<Look> => ({ ...(await identityOf(member)), at: readClock(this.#options.runtime.clock) })
 
   /** The likeliest roster. It becomes ours if a majority holds it. */
   #find(): Promise<Roster | undefined> {
@@ -194,7 +167,8 @@ class RollCall {
         rosterOf(all) ?? [],
         all.filter(({ roster }) => roster),
       ) >= majority
-    const { answers } = await hear(this.#members.map(identityOf), { majority, enough, timeoutMs, patienceMs: timeoutMs }, runtime)
+    this.#looks = this.#members.map(this.#look)
+    const { answers } = await hear(this.#looks, { majority, enough, timeoutMs, patienceMs: timeoutMs }, runtime)
     if (enough(answers)) this.#roster = rosterOf(answers)
     // One that is away may be the last that knows the roster.
     else if (answers.length === this.#members.length) this.#roster = await this.#found()

@@ -102,7 +102,7 @@ export const quorumMutants: readonly Mutant[] = [
   },
   {
     name: 'lets an identity vouch for ever',
-    file: roster,
+    file: 'stores/quorum/voter.ts',
     find: 'const FRESH_MS = 100',
     replace: 'const FRESH_MS = Number.POSITIVE_INFINITY',
   },
