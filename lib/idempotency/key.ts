@@ -1,6 +1,6 @@
 import { isBoxedPrimitive } from 'node:util/types'
-import { isPlain, objectOf, readable } from '../check.ts'
-import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
+import { isPlain, objectOf } from '../check.ts'
+import { AlonceError, isAlonceError } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
 import { canonicalKey, escapePart, type KeyPart, MAX_CANONICAL_CHARS, PROMISE } from '../records/key.ts'
 import type { RecordKey } from '../records/record.ts'
@@ -66,29 +66,10 @@ export function fingerprintOf(payload: unknown, version = 0): string {
   return `${version}:${sha256(payloadJson(payload))}`
 }
 
-const partsOf = (payload: unknown): unknown[] =>
-  payload && (Array.isArray(payload) || isPlain(payload)) ? Object.values(payload) : [payload]
-
-/**
- * Before a parser, `event.body.cents` is `undefined` for every amount, whatever its type says. An optional part may be missing too: so
- * the function is asked once more, with the body parsed.
- *
- * @throws AlonceError `CONFIG_INVALID` if it finds that part then
- */
-export function payloadOf(fingerprint: (args: readonly unknown[]) => unknown, args: readonly unknown[]): unknown {
-  const gaps = (payload: unknown): number => partsOf(payload).filter((part) => part === undefined).length
-  const payload = fingerprint(args)
-  const event = args[0] as { readonly body: string }
-  const parsed = () => fingerprint(args.with(0, { ...event, body: JSON.parse(event.body) }))
-  if (readable(() => Object.hasOwn(event, 'body') && gaps(payload) > 0 && gaps(payload) > gaps(parsed())))
-    throw configInvalid('fingerprint', 'reads a member of a body that is still a text. Parse the body first.')
-  return payload
-}
-
 /** Warns of what is the same for all payloads, as with wrong names. It is not refused: a request may have no body. */
 export function payloadJson(payload: unknown): string {
   const json = canonicalJson({ payload })
-  const values = partsOf(payload)
+  const values = payload && (Array.isArray(payload) || isPlain(payload)) ? Object.values(payload) : [payload]
   if (values.length > 0 && values.every((value) => value === undefined))
     emitWarning('alonce: fingerprint gave nothing but undefined, which is the same for all payloads')
   if (typeof payload === 'string') warnOfObject(payload)

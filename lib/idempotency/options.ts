@@ -20,7 +20,6 @@ import type { KeyPart } from '../records/key.ts'
 import { DAY_MS, HELD_RETAIN_MS, MAX_RETAIN_MS } from '../records/time.ts'
 import { type Store, storeOption } from '../stores/store.ts'
 import type { Reconcile, ReconcileDecision, Unchecked } from './crashed-attempt.ts'
-import { payloadOf } from './key.ts'
 import { type LegacyRecords, predecessorOf } from './legacy-records.ts'
 import { type Codec, jsonCodec } from './result-encoding.ts'
 
@@ -166,14 +165,13 @@ const POLICIES = ['reject', 'run-unprotected'] as const
 export function planOf<A extends readonly unknown[]>(options: IdempotencyOptions<A>): Plan {
   refuseUnknown(options, 'idempotency', Object.keys(NAMES))
   const store = storeOption(options.store)
-  const fingerprint = ofArguments('fingerprint', options.fingerprint, 'a function of the arguments')
   return {
     store,
     operation: operationOf(options.operation),
     key: required('key', options.key, 'such as (event) => event.paymentId'),
     // One that is there and `undefined` is a mistake too: a missing tenant must never mean "no tenant".
     scope: 'scope' in options ? required('scope', options.scope, 'such as (event) => event.tenant') : undefined,
-    fingerprint: fingerprint && ((args) => payloadOf(fingerprint, args)),
+    fingerprint: ofArguments('fingerprint', options.fingerprint, 'a function of the arguments'),
     fingerprintVersion: wholeNumber('fingerprintVersion', options.fingerprintVersion, [0, 1_000_000]) ?? 0,
     onMissingKey: oneOf('onMissingKey', options.onMissingKey, POLICIES) ?? 'reject',
     leaseMs: rounded('leaseMs', options.leaseMs, [store.capabilities.minLeaseMs, MAX_LEASE_MS]) ?? DEFAULT_LEASE_MS,
@@ -326,12 +324,9 @@ function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan,
 /** With nothing but its outcome, so that it may be copied. A promise would be stored as a result that can't be, before it has ended. */
 async function checked(decision: ReconcileDecision): Promise<ReconcileDecision> {
   if (decision === 'retry' || decision === 'hold') return decision
-  if (
-    typeof decision === 'object' &&
-    decision !== null &&
-    'result' in decision !== 'error' in decision &&
-    Object.keys(decision).length < 2
-  ) {
+  // Not a provider's own answer, nor the failure of a look-up, such as the `Err` of neverthrow.
+  const isMade = typeof decision === 'object' && decision !== null && isPlain(decision) && Object.keys(decision).length < 2
+  if (isMade && 'result' in decision !== 'error' in decision) {
     if ('result' in decision) return { result: await resultOf(() => decision.result) }
     const error = await decision.error
     // A client that answers `{ data, error }` has found nothing.

@@ -414,18 +414,24 @@ test('an async iterable is no fingerprint: all would be the same', async () => {
   expect(charge).not.toHaveBeenCalled()
 })
 
-test('I59 reconcile may not hand on a provider’s answer that happens to have a result', async () => {
-  const store = memoryStore()
-  const key = onceKey('pay', { key: 'k' })
-  await store.execute({ type: 'once.begin', key, owner: 'dead', leaseMs: 100, retainMs: 86_400_000, hold: true })
-  const answer = { success: false, errors: ['not found'], result: null }
-  const options = {
-    store,
-    operation: 'pay',
-    key: 'k',
-    waitMs: 30_000,
-    onCrash: { reconcile: () => answer },
-    onEvent: () => undefined,
-  }
-  await expect(withIdempotency(options, () => 'charged')).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onCrash' })
-})
+class Err {
+  readonly error = new Error('The look-up has failed.')
+}
+
+test.each([[{ success: false, errors: ['not found'], result: null }], [new Err()]])(
+  'I59 reconcile may not hand on a provider’s answer that happens to look like a decision: %j',
+  async (answer) => {
+    const store = memoryStore()
+    const key = onceKey('pay', { key: 'k' })
+    await store.execute({ type: 'once.begin', key, owner: 'dead', leaseMs: 100, retainMs: 86_400_000, hold: true })
+    const options = {
+      store,
+      operation: 'pay',
+      key: 'k',
+      waitMs: 30_000,
+      onCrash: { reconcile: () => answer },
+      onEvent: () => undefined,
+    }
+    await expect(withIdempotency(options, () => 'charged')).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onCrash' })
+  },
+)

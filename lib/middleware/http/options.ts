@@ -2,7 +2,6 @@ import { METHODS, STATUS_CODES } from 'node:http'
 import { checkArity, computed, readable, refuseInstance, synchronous, wholeNumber } from '../../check.ts'
 import { configInvalid } from '../../errors.ts'
 import { askHook, unrejected } from '../../events.ts'
-import { payloadOf } from '../../idempotency/key.ts'
 import { type IdempotencyOptions, type Payload, type Plan, planOf } from '../../idempotency/options.ts'
 import { type Asked, defaultFingerprint } from './request.ts'
 
@@ -110,10 +109,7 @@ export function planFor({ plan, fingerprint }: HttpSettings, { key, request, ori
     key: () => (key.is === 'given' ? key.key : undefined),
     // A key such as "null" counts as missing, but that client relies on it.
     onMissingKey: key.is === 'given' ? 'reject' : plan.onMissingKey,
-    fingerprint: () =>
-      fingerprint
-        ? payloadOf((args) => unrejected(computed(fingerprint, args as [unknown, Uint8Array])), [original, request.body])
-        : defaultFingerprint(request),
+    fingerprint: () => (fingerprint ? unrejected(computed(fingerprint, [original, request.body])) : defaultFingerprint(request)),
   }
 }
 

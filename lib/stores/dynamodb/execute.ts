@@ -87,8 +87,8 @@ export class CommandRun {
     for (let round = 0; round < MAX_ROUNDS; round++) {
       const { record, reply } = rules.transition(before, command, { ...moment, resent: call.resent })
       if (record === undefined || record === before) return reply
-      // Both of our clocks had run ahead, and a live lease would seem to have ended.
-      if (now().latest < moment.earliest) return undefined
+      // The answer with this record shows that both of our clocks had run ahead: a live lease would seem to have ended.
+      if (before && now().latest < moment.earliest) return undefined
       // Never twice in a row: if something that the condition does not allow for was in the way, it still is.
       const write: ConditionalWrite | undefined =
         before && !wasConditional ? rules.writeAfterRead?.(before, command, { outcome: reply.outcome, moment }) : undefined

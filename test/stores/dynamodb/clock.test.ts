@@ -1,5 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { describe, expect, test } from 'vitest'
+import { onceKey } from '../../../lib/idempotency/key.ts'
 import { withIdempotency } from '../../../lib/index.ts'
 import type { LockAcquire, Replies } from '../../../lib/records/command.ts'
 import { lockKey } from '../../../lib/records/key.ts'
@@ -395,3 +396,17 @@ test.skipIf(dynamodbMissing)(
     expect(duplicate).toBe('IN_PROGRESS')
   },
 )
+
+test.skipIf(dynamodbMissing)('a process whose clocks were both set back, as at the end of fake timers, goes on', async () => {
+  const { world, shared } = await stage()
+  const client = world.client()
+  let [aheadMs, readings] = [24 * HOUR, 0]
+  const { wall, monotonic } = client.clock
+  const counted = (ms: number): number => (++readings > 100_000 ? expect.unreachable('It spins.') : ms + aheadMs)
+  const clock = { wall: () => counted(wall()), monotonic: () => counted(monotonic()) }
+  const { store } = shared.connect(client, { runtime: { clock, random: client.random, timer: client.timer } })
+  await store.read(lock)
+  aheadMs = 0
+  const begin = { type: 'once.begin', key: onceKey('pay', { key: 1 }), owner: 'A', leaseMs: LEASE, retainMs: HOUR } as const
+  expect(await store.execute(begin)).toMatchObject({ outcome: 'started' })
+})
