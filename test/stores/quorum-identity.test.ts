@@ -135,6 +135,31 @@ describe('a member that has lost its data', () => {
     await expect(world.run(store.read(onceKey('pay', { key: 'p' })))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
   })
 
+  test('V1 nor by one that it gave before the process stood still, with a request still to send', async () => {
+    const { world, database, network, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    const [a, ...others] = members('abc') as [Rows, ...Rows[]]
+    const key = onceKey('pay', { key: 'p' })
+    const standstill = Promise.withResolvers<void>()
+    let isStill = false
+    const load: Rows['load'] = async (asked) => {
+      if (asked === key) return standstill.promise.then(() => a.load(asked))
+      const seen = await a.load(asked)
+      return isStill ? standstill.promise.then(() => seen) : seen
+    }
+    const { store } = start([{ ...a, load }, ...others])
+    await world.run(store.read(lockKey('earlier')))
+    await world.advance(1000)
+    Object.assign(network, { away: 'c' })
+    isStill = true
+    const read = store.read(key).catch(({ code }) => code)
+    await world.settle()
+    database('a').lose()
+    world.now += 700
+    standstill.resolve()
+    expect(await world.run(read)).toBe('STORE_UNAVAILABLE')
+  })
+
   test('V1 two of three found no new quorum, whether the third answers or not', async () => {
     const { database, network, start, paidWithoutB } = stage()
     await paidWithoutB()
@@ -347,6 +372,13 @@ describe('admitMembers', () => {
     expect(onProgress).toHaveBeenLastCalledWith(admitted.rows)
     network.away = 'c'
     expect([await pay('p'), await pay('q'), await pay('r')]).toEqual([1, 2, 3])
+  })
+
+  test('O14 may take hours', async () => {
+    const { world, members, paidWithoutB } = stage()
+    await paidWithoutB()
+    const onProgress = () => Object.assign(world, { now: world.now + 2 * 3_600_000 })
+    expect((await world.run(admitMembers(members('xbc'), { runtime: world.client(), onProgress }))).members).toEqual([1])
   })
 
   test('O14 takes two of five, on new servers', async () => {

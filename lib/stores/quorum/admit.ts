@@ -73,7 +73,11 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   }
 
   const vacant = roster.filter((id) => others.every((other) => other.id !== id))
-  for (const [at, shown] of emptied.entries()) await writeIdentity(shown, { id: vacant[at] as string, roster })
+  for (const [at, { member }] of emptied.entries()) {
+    // A write is good for an hour after its look.
+    const shown = await identityOf(member)
+    if (!shown.roster) await writeIdentity(shown, { id: vacant[at] as string, roster })
+  }
   const fault = whyNoVote(await Promise.all(members.map(identityOf))).find(Boolean)
   if (fault) throw fault
   return { members: emptied.map((shown) => all.indexOf(shown) + 1), rows }

@@ -1,8 +1,7 @@
 import { type AlonceError, isAlonceError } from '../../errors.ts'
-import type { ClockReading } from '../../records/time.ts'
+import type { Interval } from '../../records/time.ts'
 import type { Runtime } from '../../runtime.ts'
 import { type Rows, type Seen, unanswered } from '../rows/rows.ts'
-import { longest, readClock } from '../server-clock.ts'
 import { found } from './found.ts'
 import { hear } from './hear.ts'
 import {
@@ -19,7 +18,7 @@ import {
   writeIdentity,
 } from './identity.ts'
 import { registerOf } from './register.ts'
-import { FRESH_MS, Voter } from './voter.ts'
+import { Voter } from './voter.ts'
 
 export interface RosterOptions {
   readonly requestTimeoutMs: number
@@ -51,21 +50,21 @@ export function identified(members: readonly Rows[], options: RosterOptions): re
       queue,
       async load(key) {
         // The request first: it is the one to get a pool's last connection.
-        const [loading, vouch] = [member.load(escaped(key)), voter.beside()]
+        const [loading, beside] = [member.load(escaped(key)), voter.ask()]
         const seen = await loading
-        if (!roll.hasVote(seat) || isBlank(seen)) await vouch()
+        if (!roll.hasVote(seat) || isBlank(seen)) await voter.vouch(seen.now, beside)
         return seen
       },
       async swap(key, version, next) {
         const isFirstValue = version === undefined && registerOf(next).accepted > 0
         // Nothing is written to a stranger, and no first value to a member that may be empty: it would seem to remember.
-        if (!roll.hasVote(seat) || isFirstValue) await voter.vouch()
+        if (!roll.hasVote(seat) || isFirstValue) await voter.ask()
         const swapping = member.swap(escaped(key), version, next)
         // Renewals and results go alone: the version that they name shows that the member remembers.
-        const vouch = version === undefined ? voter.beside() : () => voter.vouch()
+        const beside = version === undefined ? voter.ask() : undefined
         const answer = await swapping
         if (answer.applied === true ? version === undefined : isBlank(answer))
-          await vouch().catch((error: unknown) => {
+          await voter.vouch(answer.now, beside).catch((error: unknown) => {
             throw answer.applied === false || registerOf(next).accepted === 0 ? error : unanswered(name, error, true)
           })
         return answer
@@ -83,9 +82,6 @@ const escaped = (key: string): string => (key.startsWith(IDENTITY_KEY) ? `${key}
 
 const isBlank = ({ row }: Seen): boolean => registerOf(row).accepted === 0
 
-/** `at`: when the answer came. */
-type Look = Shown & { readonly at: ClockReading }
-
 /** What one process knows of who the members are. */
 class RollCall {
   readonly #members: readonly Rows[]
@@ -95,7 +91,7 @@ class RollCall {
   #roster: Roster | undefined
   #finding: Promise<Roster | undefined> | undefined
   /** The requests of that search, by seat. */
-  #looks: readonly Promise<Look>[] = []
+  #looks: readonly Promise<Shown>[] = []
   /** By seat, from its last answer: the member's id, or why it has no vote. */
   readonly #verdicts: (string | AlonceError | undefined)[] = []
   /** The seats whose last answer is that of a connection that has failed since. */
@@ -112,10 +108,10 @@ class RollCall {
     return typeof this.#verdicts[seat] === 'string'
   }
 
-  /** @throws AlonceError unless this member has a vote */
-  async check(seat: number): Promise<void> {
+  /** @returns the member's time when it showed its identity @throws AlonceError unless it has a vote */
+  async check(seat: number): Promise<Interval> {
     const { name } = this.#members[seat] as Rows
-    const verdict = await this.#verdictOn(seat).catch((error: unknown) => {
+    const [verdict, now] = await this.#verdictOn(seat).catch((error: unknown) => {
       this.#silent.add(seat)
       throw error
     })
@@ -123,33 +119,30 @@ class RollCall {
     const twin = this.#verdicts.findIndex((other, at) => other === verdict && at !== seat && !this.#silent.has(at))
     const judged = twin < 0 ? verdict : namedTwice(seat, twin)
     this.#verdicts[seat] = judged
-    if (typeof judged === 'string') return
+    if (typeof judged === 'string') return now
     if (this.#verdicts.filter((one) => isAlonceError(one)).length > this.#members.length - this.#majority) throw judged
     // As a member that is away: a fault would end waits and elections, when a second one is away for a moment.
     this.#tell(`the quorum has to do without ${name}: ${judged.message}`)
     throw unanswered(name, judged, false)
   }
 
-  async #verdictOn(seat: number): Promise<string | AlonceError> {
+  async #verdictOn(seat: number): Promise<readonly [string | AlonceError, Interval]> {
     const member = this.#members[seat] as Rows
-    const { clock } = this.#options.runtime
     const wasKnown = this.#roster !== undefined
     const finding = this.#roster ?? this.#find()
     // One request for both questions: a pool may have one connection.
-    const [look, roster] = await Promise.all([(!wasKnown && this.#looks[seat]) || this.#look(member), finding])
+    let [shown, roster] = await Promise.all([(!wasKnown && this.#looks[seat]) || identityOf(member), finding])
     if (!roster) throw unanswered(member.name, new Error(NEEDS_ALL), false)
-    // The quorum may have been founded since, or the others were slow.
-    const isCurrent = wasKnown || (look.roster && longest(look.at, readClock(clock)) < FRESH_MS / 2)
-    let shown = isCurrent ? look : await identityOf(member)
-    if (!isOn(roster, shown)) return notOnRoster(shown, seat)
+    // The quorum may have been founded since.
+    if (!(wasKnown || shown.roster)) shown = await identityOf(member)
+    const { now } = shown.seen
+    if (!isOn(roster, shown)) return [notOnRoster(shown, seat), now]
     if (roster !== this.#roster) throw unanswered(member.name, new Error('No majority has shown its identity'), false)
-    if (roster.length !== this.#members.length) return otherSize(roster, this.#members.length)
+    if (roster.length !== this.#members.length) return [otherSize(roster, this.#members.length), now]
     // Its founder has reached only a majority.
     if (!shown.roster) shown = await writeIdentity(shown, { id: shown.id, roster })
-    return shown.roster && isOn(roster, shown) ? shown.id : notOnRoster(shown, seat)
+    return [shown.roster && isOn(roster, shown) ? shown.id : notOnRoster(shown, seat), now]
   }
-
-  #look = async (member: Rows): Promise<Look> => ({ ...(await identityOf(member)), at: readClock(this.#options.runtime.clock) })
 
   /** The likeliest roster. It becomes ours if a majority holds it. */
   #find(): Promise<Roster | undefined> {
@@ -167,7 +160,7 @@ class RollCall {
         rosterOf(all) ?? [],
         all.filter(({ roster }) => roster),
       ) >= majority
-    this.#looks = this.#members.map(this.#look)
+    this.#looks = this.#members.map(identityOf)
     const { answers } = await hear(this.#looks, { majority, enough, timeoutMs, patienceMs: timeoutMs }, runtime)
     if (enough(answers)) this.#roster = rosterOf(answers)
     // One that is away may be the last that knows the roster.

@@ -1,66 +1,52 @@
-import type { ClockReading } from '../../records/time.ts'
+import type { ClockReading, Interval } from '../../records/time.ts'
 import type { Runtime } from '../../runtime.ts'
 import { longest, readClock } from '../server-clock.ts'
 
 /**
- * An identity vouches for the answers that come so soon after it, in milliseconds. To ask after each answer would leave no gap, but it
- * costs a round trip for each new key: bursts took five times as long, and results missed the end of their invocations.
+ * An identity vouches for what the member answers so soon after it, in milliseconds of the member's own clock: ours can't tell how long a
+ * request or an answer has lain on the way. To ask after each answer would leave no gap, but it costs a round trip for each new key:
+ * bursts took five times as long, and results missed the end of their invocations.
  */
-export const FRESH_MS = 100
+const FRESH_MS = 100
+/** Requests that leave within this time share one question, in milliseconds. */
+const SHARED_MS = 50
 
-/** One request for a member's identity. */
-interface Question {
-  readonly askedAt: ClockReading
-  readonly answer: Promise<void>
-}
-
-/** Asks one member for its identity. Requests that leave at about the same time share the question. */
+/** Asks one member for its identity. */
 export class Voter {
-  readonly #check: () => Promise<void>
+  /** Gives the member's time. @throws AlonceError unless it has a vote */
+  readonly #check: () => Promise<Interval>
   readonly #runtime: Runtime
   /** The last one, unless it has failed. */
-  #question: Question | undefined
-  /** The last one that was answered. */
-  #shown: { readonly askedAt: ClockReading; readonly cameAt: ClockReading } | undefined
+  #question: { readonly askedAt: ClockReading; readonly answer: Promise<void> } | undefined
+  #shownAtMs = Number.NEGATIVE_INFINITY
 
-  constructor(check: () => Promise<void>, runtime: Runtime) {
+  constructor(check: () => Promise<Interval>, runtime: Runtime) {
     this.#check = check
     this.#runtime = runtime
   }
 
-  /** Asks beside a request that has just left. @returns what vouches for its answer, when that has come */
-  beside(): () => Promise<void> {
-    const sentAt = readClock(this.#runtime.clock)
-    const question = this.#ask()
-    return async () => {
-      const cameAt = readClock(this.#runtime.clock)
-      if (!this.#isFresh(sentAt, cameAt)) await this.#briefly(question)
-      if (!this.#isFresh(sentAt, cameAt)) await this.#ask()
-    }
+  /** It need not be waited for. @throws AlonceError */
+  ask(): Promise<void> {
+    const isShared = this.#question && longest(this.#question.askedAt, readClock(this.#runtime.clock)) < SHARED_MS
+    return (isShared && this.#question?.answer) || this.#askAnew()
   }
 
-  /** For this moment. @throws AlonceError */
-  async vouch(): Promise<void> {
-    const now = readClock(this.#runtime.clock)
-    if (!this.#isFresh(now, now)) await this.#ask()
+  /** For an answer that the member has given at `now`. `beside`: the question that left with its request. @throws AlonceError */
+  async vouch(now: Interval, beside: Promise<void> = this.ask()): Promise<void> {
+    const isFresh = (): boolean => now.earliest - this.#shownAtMs < FRESH_MS
+    if (!isFresh()) await this.#briefly(beside)
+    if (!isFresh()) await this.ask()
+    if (!isFresh()) await this.#askAnew()
   }
 
-  /** At both ends: an identity may have lain in a socket, and a request may have been sent again by its client. */
-  #isFresh(sentAt: ClockReading, cameAt: ClockReading): boolean {
-    const shown = this.#shown
-    return shown !== undefined && Math.max(longest(shown.askedAt, sentAt), longest(shown.cameAt, cameAt)) < FRESH_MS
-  }
-
-  #ask(): Promise<void> {
-    const { clock } = this.#runtime
-    const askedAt = readClock(clock)
-    if (this.#question && longest(this.#question.askedAt, askedAt) < FRESH_MS / 2) return this.#question.answer
-    const answer = this.#check().then(() => {
-      this.#shown = { askedAt, cameAt: readClock(clock) }
+  #askAnew(): Promise<void> {
+    const askedAt = readClock(this.#runtime.clock)
+    const answer = this.#check().then(({ latest }) => {
+      this.#shownAtMs = latest
     })
     this.#question = { askedAt, answer }
     answer.catch(() => {
-      this.#shown = undefined
+      this.#shownAtMs = Number.NEGATIVE_INFINITY
       if (this.#question?.answer === answer) this.#question = undefined
     })
     return answer
@@ -70,6 +56,6 @@ export class Voter {
   #briefly(answer: Promise<void>): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     answer.then(resolve, () => resolve())
-    return promise.finally(this.#runtime.timer.after(FRESH_MS / 2 + 1, resolve))
+    return promise.finally(this.#runtime.timer.after(SHARED_MS + 1, resolve))
   }
 }

@@ -16,8 +16,8 @@ const AGES = { keepMs: 1500, graceMs: 1200, ballotMs: 400 }
 const MAX_OFFSET_MS = 150
 /** A database that has lost its data is admitted after this time, when all that it had promised and accepted is forgotten. */
 const OUT_MS = AGES.keepMs + 2 * AGES.ballotMs
-/** Until it answers again, empty. An identity that it has shown before vouches for 100 ms, and may take 150 ms to arrive. */
-const RESTART_MS = 260
+/** Until it answers again, empty. An identity that it has shown before vouches for 100 ms. */
+const RESTART_MS = 101
 const REQUEST_TIMEOUT_MS = 100
 /** A value lasts so long by everybody's clock. */
 const SURE_MS = AGES.keepMs - AGES.ballotMs - 2 * MAX_OFFSET_MS
