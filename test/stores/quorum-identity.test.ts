@@ -1,3 +1,4 @@
+import { setImmediate as turn } from 'node:timers/promises'
 import { AlonceError, acquireLock, withIdempotency, withLock } from 'alonce'
 import { admitMembers, type QuorumStoreOptions, quorumRows, quorumStore } from 'alonce/quorum'
 import { redisRows } from 'alonce/redis'
@@ -331,13 +332,13 @@ test('I45 identities cost a first call no round trip, and a burst one request fo
   network.tripMs = 300
   const [sinceMs, load] = [world.now, vi.spyOn(database('a'), 'load')]
   await world.run(Promise.all(Array.from({ length: 50 }, (_, n) => charge(`burst-${n}`))))
-  expect([world.now - sinceMs, load.mock.calls.filter(([key]) => key === 'quorum').length]).toEqual([3 * 300, 1])
+  expect([world.now - sinceMs, load.mock.calls.filter(([key]) => key === 'quorum').length]).toEqual([3 * 300 + 1, 1])
 })
 
 test.each(['refused', 'left unanswered'])('I33 one connection to each member will do, if further logins are %s', async (how) => {
   const { world, network, members, start, paidWithoutB } = stage()
   await paidWithoutB()
-  network.tripMs = 5
+  network.tripMs = 70
   const single = members('abc').map((rows): Rows => {
     let isBusy = false
     const login = (): Promise<never> =>
@@ -351,7 +352,9 @@ test.each(['refused', 'left unanswered'])('I33 one connection to each member wil
         isBusy = false
       })
     }
-    return { ...rows, load: (key) => through(() => rows.load(key)), swap: (...swap) => through(() => rows.swap(...swap)) }
+    // PostgreSQL's writes leave at the end of the turn.
+    const swap: Rows['swap'] = (...write) => turn().then(() => through(() => rows.swap(...write)))
+    return { ...rows, load: (key) => through(() => rows.load(key)), swap }
   })
   const { pay } = start(single)
   const paid = []

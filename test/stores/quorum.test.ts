@@ -182,7 +182,9 @@ describe('requests to the databases', () => {
     expect(await costOf(() => acquireLock({ store, key: 'c' }))).toBe(6)
     const charge = (from: typeof store) => () => withIdempotency({ store: from, operation: 'charge', key: 'p1' }, () => 'charged')
     expect(await costOf(charge(store))).toBe(9)
-    expect([await costOf(charge(another)), await costOf(charge(store))]).toEqual([3 + 3, 3])
+    // The question for the identity leaves a moment after the request.
+    const replay = () => charge(another)().then(() => world.advance(1))
+    expect([await costOf(replay), await costOf(replay)]).toEqual([3 + 3, 3])
   })
 })
 

@@ -61,10 +61,10 @@ export function identified(members: readonly Rows[], options: RosterOptions): re
         if (!roll.hasVote(seat) || isFirstValue) await voter.ask()
         const swapping = member.swap(escaped(key), version, next)
         // Renewals and results go alone: the version that they name shows that the member remembers.
-        const beside = version === undefined ? voter.ask() : undefined
+        const vouch = version === undefined ? voter.beside() : (now: Interval) => voter.vouch(now)
         const answer = await swapping
         if (answer.applied === true ? version === undefined : isBlank(answer))
-          await voter.vouch(answer.now, beside).catch((error: unknown) => {
+          await vouch(answer.now).catch((error: unknown) => {
             throw answer.applied === false || registerOf(next).accepted === 0 ? error : unanswered(name, error, true)
           })
         return answer

@@ -31,10 +31,26 @@ export class Voter {
     return (isShared && this.#question?.answer) || this.#askAnew()
   }
 
-  /** For an answer that the member has given at `now`. `beside`: the question that left with its request. @throws AlonceError */
-  async vouch(now: Interval, beside: Promise<void> = this.ask()): Promise<void> {
+  /**
+   * Asks a moment after a request: that may leave at the end of this turn, and is the one to get a pool's last connection.
+   *
+   * @returns what vouches for the answer that the member has given at `now`, or throws AlonceError
+   */
+  beside(): (now: Interval) => Promise<void> {
+    let asked: Promise<void> | undefined
+    const ask = (): Promise<void> => {
+      cancel()
+      asked ??= this.ask()
+      return asked
+    }
+    const cancel = this.#runtime.timer.after(1, () => void ask(), 'background')
+    return (now) => this.vouch(now, ask())
+  }
+
+  /** For an answer that the member has given at `now`. @throws AlonceError */
+  async vouch(now: Interval, question: Promise<void> = this.ask()): Promise<void> {
     const isFresh = (): boolean => now.earliest - this.#shownAtMs < FRESH_MS
-    if (!isFresh()) await this.#briefly(beside)
+    if (!isFresh()) await this.#briefly(question)
     if (!isFresh()) await this.ask()
     if (!isFresh()) await this.#askAnew()
   }
