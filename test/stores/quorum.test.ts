@@ -395,6 +395,25 @@ describe('the port', () => {
     expect(await rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER })).toMatchObject({ applied: true })
   })
 
+  test('so is a member’s request that was: the row that it would have met may be deleted', async () => {
+    const members = await three()
+    const swap = vi.spyOn(members[0], 'swap')
+    await quorumRows(members).swap('k', undefined, { ...row(Date.now()), untilMs: EVER })
+    const request = swap.mock.calls[0] ?? expect.unreachable()
+    const arriving = (lateMs: number) => new MemoryRows(() => Date.now() + lateMs).swap(...request)
+    expect([(await arriving(0)).applied, (await arriving(2 * MAX_LATE_MS)).applied]).toEqual([true, false])
+  })
+
+  test('a ballot is at least the time: what a deleted row had promised is older', async () => {
+    const members = await three()
+    const sinceMs = Date.now()
+    await quorumRows(members, { keepMs: 2 * DAY_MS }).swap('k', undefined, {
+      ...row(sinceMs, { purgeAtMs: sinceMs }),
+      untilMs: EVER,
+    })
+    expect(members[0].peek('k')?.version).toBeGreaterThanOrEqual(sinceMs)
+  })
+
   test('a result may be as large as a majority can hold', () => {
     const sized = (name: string, maxBodyBytes?: number): Rows => ({ ...down(name), maxBodyBytes })
     const members = [sized('dynamodb', 400_000), sized('postgres'), sized('redis', 5_000_000)]
