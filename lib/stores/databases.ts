@@ -21,7 +21,7 @@ export type Database = Opened &
         connect(): Promise<Connected<PostgresClient>>
       }
     | { readonly kind: 'redis'; readonly client: NodeRedis; readonly prefix: string | undefined }
-    | { readonly kind: 'quorum'; readonly members: readonly Database[] }
+    | { readonly kind: 'quorum'; readonly members: readonly Database[]; readonly keepMs: number | undefined }
   )
 
 interface Opened {
@@ -83,5 +83,5 @@ async function openQuorum(
     await Promise.all(members.map((member) => member.close()))
   }
   const rows = quorumRows(all, { requestTimeoutMs, runtime, keepMs })
-  return { kind, name, members, rows, store: quorumStore(all, { ...options, keepMs }), close }
+  return { kind, name, members, keepMs, rows, store: quorumStore(all, { ...options, keepMs }), close }
 }

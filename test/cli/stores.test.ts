@@ -694,6 +694,15 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(url)).toMatchObject({ 'quorum.identity': { severity: 'error', found } })
   })
 
+  test('O14 doctor tells of a member that is named as a store by itself, and of another keepMs', async () => {
+    const { files, url } = await quorumOfFiles()
+    const found = (words: string) => ({ severity: 'error', found: expect.stringContaining(words) })
+    expect(await wrongWith(`sqlite:${files[0]}`)).toEqual({ 'quorum.identity': expect.objectContaining(found('a member of')) })
+    const other = url.replace('quorum:', `quorum: keepMs=${3 * DAY_MS}`)
+    expect(await wrongWith(other)).toMatchObject({ 'member-1.identity': found('founded without keepMs') })
+    expect(await type({}, 'get', 'job', '--store', other)).toMatchObject({ err: expect.stringContaining('without keepMs') })
+  })
+
   test('O14 alonce admit refuses a store that is no quorum', async () => {
     const refused = { status: 2, err: expect.stringContaining('is no quorum') }
     expect(await type({}, 'admit', '--yes', '--store', STORES.sqlite.url())).toMatchObject(refused)

@@ -57,6 +57,7 @@ function stage() {
   return { world, database, network, members, start, paidWithoutB }
 }
 
+const paid = ({ now }: World) => ({ version: now, body: 'paid', purgeAtMs: undefined, untilMs: EVER })
 const refusal = (code: string, words: string) => ({ code, message: expect.stringContaining(words) })
 
 describe('a member that has lost its data', () => {
@@ -357,9 +358,39 @@ test.each(['refused', 'left unanswered'])('I33 one connection to each member wil
     return { ...rows, load: (key) => through(() => rows.load(key)), swap }
   })
   const { pay } = start(single)
-  const paid = []
-  for (const key of 'pqq') paid.push(await world.advance(1000).then(() => pay(key, { onStoreUnavailable: 'run-unprotected' })))
-  expect(paid).toEqual([1, 2, 2])
+  const charges = []
+  for (const key of 'pqq') charges.push(await world.advance(1000).then(() => pay(key, { onStoreUnavailable: 'run-unprotected' })))
+  expect(charges).toEqual([1, 2, 2])
+})
+
+describe('keepMs', () => {
+  test.each([
+    [undefined, 3 * DAY_MS, 'founded without keepMs'],
+    [30 * DAY_MS, 3 * DAY_MS, 'founded with keepMs=2592000000'],
+    [30 * DAY_MS, undefined, 'founded with keepMs=2592000000'],
+  ])('V1 a quorum that has %s serves no process that has %s', async (keepMs, other, words) => {
+    const { world, network, start } = stage()
+    const first = start('abc', { keepMs })
+    expect(await first.pay('p', { retainMs: 20 * DAY_MS })).toBe(1)
+    await world.advance(4 * DAY_MS)
+    for (network.away of ['', 'b'])
+      expect(await start('abc', { keepMs: other }).pay('p', { onStoreUnavailable: 'run-unprotected' })).toMatchObject({
+        ...refusal('CONFIG_INVALID', words),
+        option: 'keepMs',
+      })
+    expect(await first.pay('p')).toBe(1)
+  })
+
+  test('V1 of two founders that differ in it, one gets all members, and the other none', async () => {
+    const { world, network, start } = stage()
+    network.tripMs = 5
+    const founders = [start('abc', { keepMs: 3 * DAY_MS }), start('cba')]
+    await world.run(Promise.all(founders.map(({ charge }) => charge('p'))))
+    for (network.away of 'abc') {
+      const answers = await world.run(Promise.all(founders.map(({ charge }) => charge('p'))))
+      expect(answers.map((answer) => answer.code ?? answer).sort()).toEqual([1, 'CONFIG_INVALID'])
+    }
+  })
 })
 
 describe('admitMembers', () => {
@@ -425,7 +456,40 @@ describe('admitMembers', () => {
     expect([database('x').peek('quorum'), list.mock.lastCall?.[0].most]).toEqual([undefined, 2])
   })
 
-  test('O14 refuses a database that has records, and a quorum whose keys it does not know', async () => {
+  test.each(['no other record', 'other records'])('O14 refuses a prefix around a quorum that has %s', async (which) => {
+    const { world, database, members, paidWithoutB } = stage()
+    const runtime = world.client()
+    if (which === 'other records') await paidWithoutB()
+    await world.run(quorumRows(members('abc'), { runtime }).swap('eu/once/pay/p', undefined, paid(world)))
+    await expect(world.run(admitMembers(members('xbc'), { runtime }))).rejects.toMatchObject(refusal('CONFIG_INVALID', 'prefix'))
+    expect(database('x').peek('quorum')).toBeUndefined()
+  })
+
+  test('O14 leaves the rows of a quorum and of a store alone whose prefixes begin with its own', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    const runtime = world.client()
+    await paidWithoutB()
+    const under = (rows: Rows): Rows => ({
+      name: rows.name,
+      load: (key) => rows.load(`eu:${key}`),
+      swap: (key, ...swap) => rows.swap(`eu:${key}`, ...swap),
+    })
+    await world.run(quorumRows(members('bcz').map(under), { runtime }).swap('once/pay/p', undefined, paid(world)))
+    await database('b').swap('us:once/pay/p', undefined, paid(world))
+    expect((await world.run(admitMembers(members('xbc'), { runtime }))).members).toEqual([1])
+    expect(database('c').peek('us:once/pay/p')).toBeUndefined()
+  })
+
+  test('O14 refuses another keepMs than the quorum’s, which would copy nothing', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    await paidWithoutB()
+    await world.advance(4 * DAY_MS)
+    const admitting = admitMembers(members('xbc'), { runtime: world.client(), keepMs: 3 * DAY_MS })
+    await expect(world.run(admitting)).rejects.toMatchObject(refusal('CONFIG_INVALID', 'founded without keepMs'))
+    expect(database('x').peek('quorum')).toBeUndefined()
+  })
+
+  test('O14 refuses a database that has records', async () => {
     const { world, database, members, start, paidWithoutB } = stage()
     const runtime = world.client()
     await paidWithoutB()
@@ -434,9 +498,6 @@ describe('admitMembers', () => {
     await expect(world.run(admitMembers(members('xbc'), { runtime }))).rejects.toMatchObject(
       refusal('STORE_SCHEMA', 'Member 1 has'),
     )
-    const row = { version: world.now, body: 'paid', purgeAtMs: undefined, untilMs: EVER }
-    await world.run(quorumRows(members('klm'), { runtime }).swap('eu/once/pay/p', undefined, row))
-    await expect(world.run(admitMembers(members('nlm'), { runtime }))).rejects.toMatchObject(refusal('CONFIG_INVALID', 'prefix'))
   })
 
   test('O14 names a row that it can’t read', async () => {
@@ -455,12 +516,15 @@ describe('admitMembers', () => {
   })
 
   test('O14 members that can’t list their rows need a keepMs, and word that it has passed', async () => {
-    const { world, members, paidWithoutB } = stage()
+    const { world, members, start, paidWithoutB } = stage()
     const keepMs = 3 * DAY_MS
     await paidWithoutB('abc', { keepMs })
     const unlisted = members('xbc').map(({ list: _, ...rows }) => rows)
-    for (const options of [{}, { keepMs }, { hasWaited: true }])
-      await expect(admitMembers(unlisted, options)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'members' })
+    const wanted = { code: 'CONFIG_INVALID', option: 'members' }
+    await expect(admitMembers(unlisted, { keepMs })).rejects.toMatchObject(wanted)
+    await start('klm').pay('p')
+    const forEver = members('nlm').map(({ list: _, ...rows }) => rows)
+    await expect(admitMembers(forEver, { hasWaited: true })).rejects.toMatchObject(wanted)
     expect(await world.run(admitMembers(unlisted, { keepMs, hasWaited: true, runtime: world.client() }))).toEqual({
       members: [1],
       rows: 0,

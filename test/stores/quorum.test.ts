@@ -405,7 +405,7 @@ describe('the port', () => {
   })
 
   test('a ballot is at least the time: what a deleted row had promised is older', async () => {
-    const members = await three()
+    const members = [new MemoryRows(Date.now), new MemoryRows(Date.now), new MemoryRows(Date.now)] as const
     const sinceMs = Date.now()
     await quorumRows(members, { keepMs: 2 * DAY_MS }).swap('k', undefined, {
       ...row(sinceMs, { purgeAtMs: sinceMs }),

@@ -17,8 +17,24 @@ import { redisFindings } from './redis.ts'
 
 /** Checks the database, and changes nothing. */
 export async function diagnose(database: Database): Promise<readonly Finding[]> {
+  if (database.kind === 'quorum') return quorumFindings(database.members, database.keepMs)
+  const findings = await ownFindings(database)
+  return isAway(findings) ? findings : [...findings, ...(await membership(database))]
+}
+
+const isAway = (findings: readonly Finding[]): boolean =>
+  findings.some(({ check, severity }) => check.endsWith('.server') && severity === 'error')
+
+async function membership({ rows }: Database): Promise<readonly Finding[]> {
+  // Why it does not answer has been said.
+  if (!(await identityOf(rows).catch(() => undefined))?.id) return []
+  const found = 'it is a member of a quorum. As a store by itself it misses records, which run again, and spoils others'
+  return [{ check: 'quorum.identity', severity: 'error', found, remedy: 'Name all members: "quorum: postgres://… … …".' }]
+}
+
+async function ownFindings(database: Database): Promise<readonly Finding[]> {
   const { kind } = database
-  if (kind === 'quorum') return quorumFindings(database.members)
+  if (kind === 'quorum') return diagnose(database)
   // Apart from the rest: on a full disk, the file does not open.
   return [...(await findingsOrFailure(database)), ...(kind === 'sqlite' ? await lackOfRoom(database.path) : [])]
 }
@@ -45,16 +61,15 @@ async function findingsOrFailure(database: Single): Promise<readonly Finding[]> 
 }
 
 /** Each member by itself, and then what they are together. */
-async function quorumFindings(members: readonly Database[]): Promise<readonly Finding[]> {
+async function quorumFindings(members: readonly Database[], keepMs: number | undefined): Promise<readonly Finding[]> {
   const each: (readonly Finding[])[] = []
   // In turn: the check of a large file of SQLite blocks the process, and the others' connections would time out.
   for (const member of members) {
-    const own = await diagnose(member)
-    const isAway = own.some(({ check, severity }) => check.endsWith('.server') && severity === 'error')
-    each.push([...own, ...sharedAddress(member, members), ...(isAway ? [] : foreignRows(await sampleOf(member)))])
+    const own = await ownFindings(member)
+    each.push([...own, ...sharedAddress(member, members), ...(isAway(own) ? [] : foreignRows(await sampleOf(member)))])
   }
   const shown = await Promise.all(members.map(({ rows }) => identityOf(rows).catch(() => undefined)))
-  const faults = whyNoVote(shown)
+  const faults = whyNoVote(shown, keepMs)
   const about = each.flatMap((findings, index) =>
     [...findings, ...identityFindings(faults[index])].map((finding) => ({
       ...finding,

@@ -15,9 +15,9 @@ export async function openRows(address: DatabaseAddress): Promise<Backend> {
   const database = await openDatabase(address, BOUNDS)
   const reach = database.kind === 'sqlite' ? undefined : REACH
   const backend = { ...rowsBackend({ ...database, diagnose: () => diagnose(database) }), ...tableOf(database), reach }
-  if (database.kind !== 'quorum' || address.kind !== 'quorum') return backend
+  if (database.kind !== 'quorum') return backend
   const members = database.members.map(({ rows }) => rows)
-  const options = { requestTimeoutMs: BOUNDS.requestTimeoutMs, keepMs: address.keepMs }
+  const options = { requestTimeoutMs: BOUNDS.requestTimeoutMs, keepMs: database.keepMs }
   return { ...backend, admit: (more) => backend.explained(admitMembers(members, { ...options, ...more })) }
 }
 

@@ -15,7 +15,7 @@ import {
   whyNoVote,
   writeIdentity,
 } from './identity.ts'
-import { isRecordKey } from './register.ts'
+import { isRecordKey, isRegister } from './register.ts'
 import { type QuorumOptions, quorumRows } from './store.ts'
 
 export interface AdmitOptions extends QuorumOptions {
@@ -48,7 +48,7 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   callable('onProgress', onProgress)
   const quorum = quorumRows(members, ofQuorum)
   const all = await Promise.all(members.map(identityOf))
-  const roster = checkedRoster(all)
+  const roster = checkedRoster(all, options.keepMs)
   const emptied = all.filter((shown) => !isOn(roster, shown))
   if (emptied.length === 0) return { members: [], rows: 0 }
   const others = all.filter((shown) => isOn(roster, shown))
@@ -72,13 +72,13 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
     if (!isOn(roster, again)) throw notOnRoster(again, members.indexOf(member))
   }
 
-  const vacant = roster.filter((id) => others.every((other) => other.id !== id))
+  const vacant = roster.ids.filter((id) => others.every((other) => other.id !== id))
   for (const [at, { member }] of emptied.entries()) {
     // A write is good for an hour after its look.
     const shown = await identityOf(member)
     if (!shown.roster) await writeIdentity(shown, { id: vacant[at] as string, roster })
   }
-  const fault = whyNoVote(await Promise.all(members.map(identityOf))).find(Boolean)
+  const fault = whyNoVote(await Promise.all(members.map(identityOf)), options.keepMs).find(Boolean)
   if (fault) throw fault
   return { members: emptied.map((shown) => all.indexOf(shown) + 1), rows }
 }
@@ -94,7 +94,7 @@ async function refuseRecords(member: Rows, seat: number): Promise<void> {
     )
 }
 
-function checkedRoster(all: readonly Shown[]): Roster {
+function checkedRoster(all: readonly Shown[], keepMs: number | undefined): Roster {
   const roster = rosterOf(all)
   if (!roster || countOn(roster, all) <= all.length / 2) {
     const problem =
@@ -102,7 +102,7 @@ function checkedRoster(all: readonly Shown[]): Roster {
     throw new AlonceError('STORE_NOT_FOUND', problem)
   }
   // A new identity mends only the lack of one.
-  const fault = whyNoVote(all).find((one, seat) => one && (all[seat]?.roster || one.code === 'CONFIG_INVALID'))
+  const fault = whyNoVote(all, keepMs).find((one, seat) => one && (all[seat]?.roster || one.code === 'CONFIG_INVALID'))
   if (fault) throw fault
   return roster
 }
@@ -110,18 +110,22 @@ function checkedRoster(all: readonly Shown[]): Roster {
 async function* keysOf(member: Rows, most: number): AsyncGenerator<readonly string[]> {
   if (!member.list) return
   let from: string | undefined
-  const kinds = new Set<ReturnType<typeof kindOf>>()
+  // Under the prefix `shop:`, Redis lists the rows of `shop:eu:` too. Another quorum has its own identity there.
+  const [withIdentity, withRecords] = [new Set<string>(), new Set<string>()]
   do {
     const { rows, next } = await member.list({ prefix: '', from, most })
-    for (const { key } of rows) kinds.add(kindOf(key))
+    for (const row of rows) {
+      if (isRegister(row)) withRecords.add(prefixOf(row.key))
+      else if (row.key.endsWith(IDENTITY_KEY)) withIdentity.add(row.key.slice(0, -IDENTITY_KEY.length))
+    }
     yield rows.map(({ key }) => key).filter(isRecordKey)
     from = next
   } while (from !== undefined)
   // As behind a wrapper that hides a client's prefix.
-  if (!kinds.has('identity'))
+  if (!withIdentity.has(''))
     throw configInvalid('members', `must list the rows that they load: ${member.name} has left out "${IDENTITY_KEY}".`)
-  if (kinds.has('other') && !kinds.has('record'))
-    throw configInvalid('members', `have only rows that are no records. Put a prefix on each member, not around the quorum.`)
+  if (!withRecords.isSubsetOf(withIdentity))
+    throw configInvalid('members', 'have rows that would not be copied. Put a prefix on each member, not around the quorum.')
 }
 
-const kindOf = (key: string) => (key === IDENTITY_KEY ? 'identity' : isRecordKey(key) ? 'record' : 'other')
+const prefixOf = (key: string): string => key.replace(/(lock|once)\/.*/s, '')

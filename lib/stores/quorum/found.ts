@@ -12,7 +12,7 @@ import { isRecordKey, isRegister, registerOf } from './register.ts'
  * @returns `undefined` if a member is on another roster, or missing from it
  * @throws AlonceError
  */
-export async function found(members: readonly Rows[], random: Random): Promise<Roster | undefined> {
+export async function found(members: readonly Rows[], keepMs: number | undefined, random: Random): Promise<Roster | undefined> {
   // In this order: records that come after the look at the identities may be those of this very quorum.
   const contents = await Promise.all(members.map(contentOf))
   let all = await Promise.all(members.map(identityOf))
@@ -24,11 +24,11 @@ export async function found(members: readonly Rows[], random: Random): Promise<R
   // One that was asked before it had its id.
   if (all.some(({ id }) => id === undefined)) all = await Promise.all(members.map(identityOf))
   const ids = all.map(({ id }) => id ?? '')
-  const roster = rosterOf(all) ?? ids.toSorted()
-  if (roster.length !== all.length || !all.every((shown) => isOn(roster, shown))) return undefined
+  const roster = rosterOf(all) ?? { ids: ids.toSorted(), keepMs }
+  if (roster.ids.length !== all.length || !all.every((shown) => isOn(roster, shown))) return undefined
   for (const [seat, id] of ids.entries()) if (ids.indexOf(id) < seat) throw namedTwice(seat, ids.indexOf(id))
   // One after the other, by id. Of two processes whose lists differ, the first common member decides: the loser gets none of them.
-  for (const id of roster) {
+  for (const id of roster.ids) {
     const shown = all[ids.indexOf(id)] as Shown
     const written = shown.roster ? shown : await writeIdentity(shown, { id, roster })
     if (!(written.roster && isOn(roster, written))) return undefined

@@ -4,8 +4,13 @@ import { MAX_LATE_MS, type Rows, type Seen } from '../rows/rows.ts'
 /** The key of the row in which a member keeps its identity. No record has it. */
 export const IDENTITY_KEY = 'quorum'
 
-/** The ids of all members of a quorum, sorted. */
-export type Roster = readonly string[]
+/** What all processes of a quorum must agree on. Its founder decides, for good. */
+export interface Roster {
+  /** Of all members, sorted. */
+  readonly ids: readonly string[]
+  /** With a shorter one, a process would take results for forgotten, and run them again. */
+  readonly keepMs: number | undefined
+}
 
 /** It is kept among a member's rows, and so it is lost with them. */
 interface Identity {
@@ -25,22 +30,24 @@ export interface Shown extends Partial<Identity> {
 export const identityOf = async (member: Rows): Promise<Shown> => shownIn(await member.load(IDENTITY_KEY), member)
 
 /** Writes over what was shown. @returns what is there then: another process may have been first. @throws AlonceError */
-export async function writeIdentity({ member, seen: { row, now } }: Shown, identity: Identity): Promise<Shown> {
+export async function writeIdentity({ member, seen: { row, now } }: Shown, { id, roster }: Identity): Promise<Shown> {
   const nowMs = Math.ceil(now.latest)
-  const next = { version: Math.max(nowMs, (row?.version ?? 0) + 1), body: JSON.stringify(identity), purgeAtMs: undefined }
+  const body = JSON.stringify({ id, roster: roster?.ids, keepMs: roster?.keepMs })
+  const next = { version: Math.max(nowMs, (row?.version ?? 0) + 1), body, purgeAtMs: undefined }
   const answer = await member.swap(IDENTITY_KEY, row?.version, { ...next, untilMs: nowMs + MAX_LATE_MS })
   return shownIn(answer.applied === true ? { ...answer, row: next } : answer, member)
 }
 
 function shownIn(seen: Seen, member: Rows): Shown {
   if (!seen.row) return { member, seen }
-  const { id, roster } = parsed(String(seen.row.body))
-  if (typeof id === 'string' && (roster === undefined || Array.isArray(roster))) return { member, seen, id, roster }
+  const { id, roster: ids, keepMs } = parsed(String(seen.row.body))
+  if (typeof id === 'string' && (ids === undefined || Array.isArray(ids)))
+    return { member, seen, id, roster: ids && { ids, keepMs } }
   const problem = `The row "${IDENTITY_KEY}" was not written by a quorum. Give the quorum tables of its own.`
   throw new AlonceError('STORE_SCHEMA', problem, { maybeApplied: false })
 }
 
-function parsed(text: string): Partial<Identity> {
+function parsed(text: string): { readonly id?: unknown; readonly roster?: unknown; readonly keepMs?: number } {
   try {
     return Object(JSON.parse(text))
   } catch {
@@ -49,11 +56,11 @@ function parsed(text: string): Partial<Identity> {
 }
 
 export const isOn = (roster: Roster, shown: Shown): shown is Shown & Identity =>
-  shown.id !== undefined && roster.includes(shown.id) && String(shown.roster ?? roster) === String(roster)
+  shown.id !== undefined && roster.ids.includes(shown.id) && JSON.stringify(shown.roster ?? roster) === JSON.stringify(roster)
 
 /** How many different members of the roster these are. */
-export const countOn = (roster: Roster, all: readonly Shown[]): number =>
-  new Set(all.filter((shown) => isOn(roster, shown)).map(({ id }) => id)).size
+export const countOn = (roster: Roster | undefined, all: readonly Shown[]): number =>
+  new Set(all.filter((shown) => roster && isOn(roster, shown)).map(({ id }) => id)).size
 
 /** The roster that has the most of these members. `undefined`: none of them has voted yet. */
 export const rosterOf = (all: readonly Shown[]): Roster | undefined =>
@@ -80,17 +87,23 @@ export const namedTwice = (seat: number, other: number): AlonceError =>
     `Members ${other + 1} and ${seat + 1} are one database, or copies of one, and have one vote. Name each member once.`,
   )
 
-export const otherSize = (roster: Roster, named: number): AlonceError =>
-  wrongMembers(`This quorum has ${roster.length} members, and ${named} are named. Name all of its members, and no others.`)
+/** Why a process that names so many members, and has this `keepMs`, may not use the quorum. */
+export function whyOtherQuorum({ ids, keepMs }: Roster, named: number, given: number | undefined): AlonceError | undefined {
+  if (ids.length !== named)
+    return wrongMembers(`This quorum has ${ids.length} members, and ${named} are named. Name all of its members, and no others.`)
+  if (keepMs === given) return undefined
+  const founded = keepMs === undefined ? 'without keepMs: leave it out' : `with keepMs=${keepMs}: give the same`
+  const problem = `This quorum was founded ${founded}, in a URL too. Read "Deleting old records" in the guide to quorums.`
+  return new AlonceError('CONFIG_INVALID', problem, { option: 'keepMs', maybeApplied: false })
+}
 
 /** For each member, in the order of the list, what keeps it from voting. `undefined` stands for one that has not answered. */
-export function whyNoVote(all: readonly (Shown | undefined)[]): readonly (AlonceError | undefined)[] {
+export function whyNoVote(all: readonly (Shown | undefined)[], keepMs: number | undefined): readonly (AlonceError | undefined)[] {
   const roster = rosterOf(all.filter((shown) => shown !== undefined))
   return all.map((shown, seat) => {
     if (!shown || !roster) return undefined
     if (!isOn(roster, shown)) return notOnRoster(shown, seat)
     const first = all.findIndex((other) => other?.id === shown.id)
-    if (first < seat) return namedTwice(seat, first)
-    return roster.length === all.length ? undefined : otherSize(roster, all.length)
+    return first < seat ? namedTwice(seat, first) : whyOtherQuorum(roster, all.length, keepMs)
   })
 }

@@ -11,16 +11,17 @@ import {
   isOn,
   namedTwice,
   notOnRoster,
-  otherSize,
   type Roster,
   rosterOf,
   type Shown,
+  whyOtherQuorum,
   writeIdentity,
 } from './identity.ts'
 import { registerOf } from './register.ts'
 import { Voter } from './voter.ts'
 
 export interface RosterOptions {
+  readonly keepMs?: number | undefined
   readonly requestTimeoutMs: number
   readonly runtime: Runtime
   warn(message: string): void
@@ -138,7 +139,8 @@ class RollCall {
     const { now } = shown.seen
     if (!isOn(roster, shown)) return [notOnRoster(shown, seat), now]
     if (roster !== this.#roster) throw unanswered(member.name, new Error('No majority has shown its identity'), false)
-    if (roster.length !== this.#members.length) return [otherSize(roster, this.#members.length), now]
+    const fault = whyOtherQuorum(roster, this.#members.length, this.#options.keepMs)
+    if (fault) return [fault, now]
     // Its founder has reached only a majority.
     if (!shown.roster) shown = await writeIdentity(shown, { id: shown.id, roster })
     return [shown.roster && isOn(roster, shown) ? shown.id : notOnRoster(shown, seat), now]
@@ -157,7 +159,7 @@ class RollCall {
     const majority = this.#majority
     const enough = (all: readonly Shown[]): boolean =>
       countOn(
-        rosterOf(all) ?? [],
+        rosterOf(all),
         all.filter(({ roster }) => roster),
       ) >= majority
     this.#looks = this.#members.map(identityOf)
@@ -174,7 +176,7 @@ class RollCall {
     const { random, timer } = this.#options.runtime
     const late = Promise.withResolvers<undefined>()
     const cancel = timer.after(MAX_FOUNDING_MS, () => late.resolve(undefined), 'background')
-    return Promise.race([found(this.#members, random), late.promise]).finally(cancel)
+    return Promise.race([found(this.#members, this.#options.keepMs, random), late.promise]).finally(cancel)
   }
 
   #tell(message: string): void {

@@ -27,7 +27,8 @@ import { identified } from './roster.ts'
 export interface QuorumOptions {
   /**
    * A key is forgotten so long after its last change, and its rows are deleted a day later. A record that asks to be kept longer is refused
-   * (`CONFIG_INVALID`). Milliseconds, at least two days. Default: nothing is ever deleted.
+   * (`CONFIG_INVALID`). Milliseconds, at least two days. The first process decides for good: one with another value is refused.
+   * Default: nothing is ever deleted.
    */
   readonly keepMs?: number | undefined
   /**
@@ -74,7 +75,7 @@ export function quorumRows(members: readonly Rows[], options: QuorumOptions = {}
   wholeNumber('requestTimeoutMs', requestTimeoutMs, [10, 60_000])
   checkMembers(members)
   const ages = { keepMs: keepMs ?? Number.POSITIVE_INFINITY, graceMs: DAY_MS, ballotMs: MAX_LATE_MS }
-  const voters = identified(members, { requestTimeoutMs, runtime, warn: emitWarning })
+  const voters = identified(members, { keepMs, requestTimeoutMs, runtime, warn: emitWarning })
   const { members: spared, slowestMs } = sparingLaggards(voters.map(watched), requestTimeoutMs, runtime.clock)
   return new QuorumRows(spared, { requestTimeoutMs, runtime, ages }, slowestMs)
 }
