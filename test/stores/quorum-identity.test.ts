@@ -76,6 +76,18 @@ describe('a member that has lost its data', () => {
     expect(process.emitWarning).toHaveBeenCalledWith(expect.stringContaining('has to do without a: Member 1 has lost'))
   })
 
+  test('V1 has no vote on a new machine whose clock is behind', async () => {
+    const { world, network, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    let [a, ...others] = members('abc') as [Rows, ...Rows[]]
+    const { store } = start([{ ...a, load: (key) => a.load(key) }, ...others])
+    await world.run(store.read(lockKey('earlier')))
+    a = new MemoryRows(() => world.now - 60_000)
+    await world.advance(1000)
+    network.away = 'c'
+    await expect(world.run(store.read(onceKey('pay', { key: 'p' })))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
   test('V1 has no vote with a request that its client has sent again after the restart', async () => {
     const { world, database, network, members, start, paidWithoutB } = stage()
     await paidWithoutB()

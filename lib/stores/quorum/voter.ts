@@ -18,7 +18,8 @@ export class Voter {
   readonly #runtime: Runtime
   /** The last one, unless it has failed. */
   #question: { readonly askedAt: ClockReading; readonly answer: Promise<void> } | undefined
-  #shownAtMs = Number.NEGATIVE_INFINITY
+  /** When the member has last shown it: by its own clock, and when we had asked. */
+  #shown: { readonly atMs: number; readonly askedAt: ClockReading } | undefined
 
   constructor(check: () => Promise<Interval>, runtime: Runtime) {
     this.#check = check
@@ -49,7 +50,12 @@ export class Voter {
 
   /** For an answer that the member has given at `now`. @throws AlonceError */
   async vouch(now: Interval, question: Promise<void> = this.ask()): Promise<void> {
-    const isFresh = (): boolean => now.earliest - this.#shownAtMs < FRESH_MS
+    const heardAt = readClock(this.#runtime.clock)
+    const isFresh = (): boolean => {
+      if (!this.#shown || now.earliest - this.#shown.atMs >= FRESH_MS) return false
+      // Far later by its clock: either it was, or this answer is from a new machine whose clock is behind.
+      return this.#shown.atMs - now.latest < FRESH_MS || longest(this.#shown.askedAt, heardAt) < SHARED_MS
+    }
     if (!isFresh()) await this.#briefly(question)
     if (!isFresh()) await this.ask()
     if (!isFresh()) await this.#askAnew()
@@ -58,11 +64,11 @@ export class Voter {
   #askAnew(): Promise<void> {
     const askedAt = readClock(this.#runtime.clock)
     const answer = this.#check().then(({ latest }) => {
-      this.#shownAtMs = latest
+      this.#shown = { atMs: latest, askedAt }
     })
     this.#question = { askedAt, answer }
     answer.catch(() => {
-      this.#shownAtMs = Number.NEGATIVE_INFINITY
+      this.#shown = undefined
       if (this.#question?.answer === answer) this.#question = undefined
     })
     return answer
