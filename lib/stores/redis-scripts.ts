@@ -9,6 +9,9 @@ const NO_CHANGE = `kind == 'none' and 'HDEL' or 'RENAMENX', key, key`
 /** A replica refuses it, and so do most primaries that are sick. */
 export const PROBE: string = `${KIND} redis.call(${NO_CHANGE})`
 
+/** Tells one run of the server from another, for a user without `INFO`: the system gives each process other addresses. */
+export const RUN = 'return redis.sha1hex(tostring(redis)):sub(1, 8)'
+
 // Earlier versions have kept a hash.
 const LOOK = `${KIND} local t = redis.call('TIME') local now = t[1] .. string.format('%03d', math.floor(t[2] / 1000))
 local row = kind == 'string' and redis.call('GET', key)

@@ -2,7 +2,7 @@ import { refuseUnknown, shortText } from '../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import { exactly } from '../records/time.ts'
 import { systemDefer, systemRuntime } from '../runtime.ts'
-import { FETCH, LARGE, LOAD, rowIn, SWAP, textOf } from './redis-scripts.ts'
+import { FETCH, LARGE, LOAD, RUN, rowIn, SWAP, textOf } from './redis-scripts.ts'
 import { slotOf } from './redis-slot.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import {
@@ -146,12 +146,11 @@ class RedisRows implements Rows {
     }
   }
 
-  /** Empty where `INFO` is not allowed. */
   async #runId(): Promise<string> {
     const info = await this.#ask(({ send }) => send('INFO', 'server')).catch((error) => {
       if (isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
     })
-    return /run_id:(\w{8})/.exec(String(info))?.[1] ?? ''
+    return /run_id:(\w{8})/.exec(String(info))?.[1] ?? String(await this.#ask(({ evaluate }) => evaluate(RUN, this.#prefix, [])))
   }
 
   /** Without a key: in a cluster, that would be another server's. */

@@ -7,6 +7,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { onceKey } from '../../lib/idempotency/key.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { sleep } from '../../lib/runtime.ts'
+import { rowOf } from '../../lib/stores/quorum/register.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
@@ -418,6 +419,28 @@ describe('admitMembers', () => {
     expect(onProgress).toHaveBeenLastCalledWith(admitted.rows)
     network.away = 'c'
     expect([await pay('p'), await pay('q'), await pay('r')]).toEqual([1, 2, 3])
+  })
+
+  test('V1 brings back the promises too: a value that only one member has got does not outvote a later one', async () => {
+    const { world, database, network, members, paidWithoutB } = stage()
+    await paidWithoutB('abcde')
+    const [key, runtime] = ['once/pay/q', world.client()]
+    // A process at the site of `e`, whose clock is ahead, has died between the two phases.
+    const ballot = world.now + 18_000
+    const promise = { promised: ballot, accepted: 0, value: undefined }
+    const vote = { promised: ballot + 1, accepted: ballot, value: { ...paid(world), body: 'begun' } }
+    for (const [name, register] of Object.entries({ c: promise, d: promise, e: vote }))
+      await database(name).swap(key, undefined, { ...rowOf(register, undefined), untilMs: EVER })
+    // It is far, too.
+    const e = database('e')
+    const load = e.load.bind(e)
+    vi.spyOn(e, 'load').mockImplementation((asked) => sleep(runtime.timer, 100).then(() => load(asked)))
+    await world.run(admitMembers(members('abxde'), { runtime }))
+    network.away = 'de'
+    const { row } = await world.run(quorumRows(members('abxde'), { runtime }).swap(key, undefined, paid(world)))
+    network.away = 'ab'
+    const later = await world.run(quorumRows(members('abxde'), { runtime }).load(key))
+    expect(later.row?.body).toBe(row?.body ?? expect.unreachable())
   })
 
   test('O14 may take hours', async () => {

@@ -172,18 +172,21 @@ test.skipIf(missing)('a server whose snapshot has failed replays, but tells no h
 })
 
 // Needs Redis.
-test.skipIf(missing)('a list does not go on after a restart: it would skip records, whose fences nobody raises', async () => {
-  const redis = await startRedis()
-  onTestFinished(() => redis.stop())
-  const rows = redisRows({ client: quiet(new Redis(redis.url)) })
-  await Promise.all(Array.from({ length: 100 }, (_, key) => rows.swap(`${key}`, undefined, { ...row(1), untilMs: EVER })))
-  const pageAt = async (from?: string) => rows.list?.({ prefix: '', from, most: 10 })
-  const from = (await pageAt((await pageAt())?.next))?.next
-  await redis.kill()
-  await redis.start()
-  await expect.poll(() => rows.load('1')).toBeDefined()
-  await expect(pageAt(from)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', message: expect.stringContaining('anew') })
-})
+test.skipIf(missing).each(['+info', '-info'])(
+  'O14 a list does not go on after a restart, with %s: it would skip records',
+  async (info) => {
+    const redis = await startRedis(`--user default on nopass ~* +@all ${info}`.split(' '))
+    onTestFinished(() => redis.stop())
+    const rows = redisRows({ client: quiet(new Redis(redis.url, { enableReadyCheck: false })) })
+    await Promise.all(Array.from({ length: 100 }, (_, key) => rows.swap(`${key}`, undefined, { ...row(1), untilMs: EVER })))
+    const pageAt = async (from?: string) => rows.list?.({ prefix: '', from, most: 10 })
+    const from = (await pageAt((await pageAt())?.next))?.next
+    await redis.kill()
+    await redis.start()
+    await expect.poll(() => rows.load('1')).toBeDefined()
+    await expect(pageAt(from)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', message: expect.stringContaining('anew') })
+  },
+)
 
 // Needs Redis.
 test.skipIf(missing)('a user without INFO still gets a whole list', async () => {

@@ -16,7 +16,7 @@ import {
   writeIdentity,
 } from './identity.ts'
 import { isRecordKey, isRegister } from './register.ts'
-import { type QuorumOptions, quorumRows } from './store.ts'
+import { type QuorumOptions, quorumOf } from './store.ts'
 
 export interface AdmitOptions extends QuorumOptions {
   /** `keepMs` and two hours have passed since the loss. Needed if a member has no `list`: nothing is copied from it. Default: `false`. */
@@ -46,7 +46,7 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   const { hasWaited, pageRows = 20, onProgress, ...ofQuorum } = options
   wholeNumber('pageRows', pageRows, [1, 1000])
   callable('onProgress', onProgress)
-  const quorum = quorumRows(members, ofQuorum)
+  const quorum = quorumOf(members, ofQuorum)
   const all = await Promise.all(members.map(identityOf))
   const roster = checkedRoster(all, options.keepMs)
   const emptied = all.filter((shown) => !isOn(roster, shown))
@@ -59,11 +59,11 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
     )
   for (const shown of emptied) await refuseRecords(shown.member, all.indexOf(shown))
 
-  // A read ends when a majority has the record, and the emptied members are in none.
+  // A repair ends when a majority has the record, and the emptied members are in none.
   let rows = 0
   for (const { member } of others) {
     for await (const keys of keysOf(member, pageRows)) {
-      await Promise.all(keys.map((key) => quorum.load(key).catch((error) => Promise.reject(naming(key, error)))))
+      await Promise.all(keys.map((key) => quorum.repair(key).catch((error) => Promise.reject(naming(key, error)))))
       rows += keys.length
       callHook('onProgress', () => onProgress?.(rows))
     }

@@ -194,6 +194,26 @@ export class Proposer {
     throw unanswered(name, new Error('Others kept changing the row'), change.inDoubt)
   }
 
+  /**
+   * Brings the value to a majority, and the largest promise too. With a promise that a member has forgotten, a smaller ballot could be
+   * chosen, and lose later to a value that one member has accepted.
+   *
+   * @throws AlonceError
+   */
+  async repair(): Promise<void> {
+    const { majority, name, runtime } = this.#quorum
+    const since = readClock(runtime.clock)
+    const asked = this.#acceptors.map((acceptor) => acceptor.read())
+    const { answers } = await this.#hear(asked, false, { patienceMs: PATIENCE_MS })
+    const byPromise = Map.groupBy(answers, ({ register }) => register.promised)
+    if (byPromise.values().some((equals) => chosen(equals, majority))) return
+    for (let round = 0; round < MAX_ROUNDS; round++) {
+      await this.change(undefined, since)
+      if (this.#promised > 0) return
+    }
+    throw unanswered(name, new Error('Others kept changing the row'), false)
+  }
+
   /** Both phases. `undefined`: others came in between. */
   async #round(change: Change, patienceMs: number): Promise<Swapped | undefined> {
     const { clock, ages, majority } = this.#quorum

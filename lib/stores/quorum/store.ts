@@ -69,6 +69,10 @@ export function quorumStore(members: readonly Rows[], options: QuorumStoreOption
  * The same as rows, for `rowStore`. @throws AlonceError `CONFIG_INVALID`
  */
 export function quorumRows(members: readonly Rows[], options: QuorumOptions = {}): Rows {
+  return quorumOf(members, options)
+}
+
+export function quorumOf(members: readonly Rows[], options: QuorumOptions): QuorumRows {
   refuseUnknown(options, 'quorumRows', ['keepMs', 'requestTimeoutMs', 'runtime'])
   const { keepMs, requestTimeoutMs = 1000, runtime = systemRuntime } = options
   wholeNumber('keepMs', keepMs, [2 * DAY_MS, 1000 * DAY_MS])
@@ -211,6 +215,11 @@ export class QuorumRows implements Rows {
       throw configInvalid('keepMs', 'of the quorum is shorter than this record is to be kept.')
     if (version === undefined && next.version < latest - ages.ballotMs) return { ...(await this.load(key)), applied: false }
     return this.#remember(key, proposer, await proposer.change({ version, next }, since))
+  }
+
+  /** For the return of a member that has lost its data. @throws AlonceError */
+  repair(key: string): Promise<void> {
+    return new Proposer(this.#quorum, key).repair()
   }
 
   async purge(most: number): Promise<number> {
