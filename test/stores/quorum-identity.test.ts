@@ -89,6 +89,34 @@ describe('a member that has lost its data', () => {
     await expect(world.run(store.read(onceKey('pay', { key: 'p' })))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
   })
 
+  test('V1 has no vote after a second, by a clock that counts whole seconds', async () => {
+    const { world, database, network, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    const [a, ...others] = members('abc') as [Rows, ...Rows[]]
+    const second = () => world.now - (world.now % 1000)
+    const load: Rows['load'] = async (key) => ({ ...(await a.load(key)), now: { earliest: second(), latest: second() + 999 } })
+    const { store } = start([{ ...a, load }, ...others])
+    await world.run(store.read(lockKey('earlier')))
+    database('a').lose()
+    await world.advance(1000)
+    network.away = 'c'
+    await expect(world.run(store.read(onceKey('pay', { key: 'p' })))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
+  test.each([0, 1, 2])('V1 gets no vote by the founder’s write number %i, which its client sends again', async (write) => {
+    const { database, network, start, paidWithoutB } = stage()
+    const swap = vi.spyOn(database('a'), 'swap')
+    await paidWithoutB()
+    database('a').lose()
+    await database('a').swap(...(swap.mock.calls[write] ?? expect.unreachable()))
+    network.away = 'c'
+    await start('abc').pay('p')
+    network.away = ''
+    await start('abc').pay('q')
+    network.away = 'c'
+    expect(await start('abc').pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
   test('V1 has no vote with a request that its client has sent again after the restart', async () => {
     const { world, database, network, members, start, paidWithoutB } = stage()
     await paidWithoutB()
@@ -290,7 +318,7 @@ describe('a new quorum', () => {
     expect(await start('abc').pay('p')).toBe(1)
   })
 
-  test.each([1, 2, 3, 4, 5])('is finished by the next process if the first has died after %i writes', async (writes) => {
+  test.each([1, 2, 3, 4, 5, 6, 7, 8])('is finished by the next process if the first has died after %i writes', async (writes) => {
     const { members, start } = stage()
     let left = writes
     const dying = members('abc').map(

@@ -29,17 +29,26 @@ export interface Shown extends Partial<Identity> {
 /** @throws AlonceError */
 export const identityOf = async (member: Rows): Promise<Shown> => shownIn(await member.load(IDENTITY_KEY), member)
 
+/** The row before it has an id. */
+const BLANK = '{}'
+
 /** Writes over what was shown. @returns what is there then: another process may have been first. @throws AlonceError */
-export async function writeIdentity({ member, seen: { row, now } }: Shown, { id, roster }: Identity): Promise<Shown> {
+export async function writeIdentity(given: Shown, { id, roster }: Identity): Promise<Shown> {
+  // Never in one write: a client may send it again, to a member that has lost its data since.
+  const shown = given.seen.row ? given : await write(given, BLANK)
+  if (!shown.seen.row || shown.id !== given.id) return shown
+  return write(shown, JSON.stringify({ id, roster: roster?.ids, keepMs: roster?.keepMs }))
+}
+
+async function write({ member, seen: { row, now } }: Shown, body: string): Promise<Shown> {
   const nowMs = Math.ceil(now.latest)
-  const body = JSON.stringify({ id, roster: roster?.ids, keepMs: roster?.keepMs })
   const next = { version: Math.max(nowMs, (row?.version ?? 0) + 1), body, purgeAtMs: undefined }
   const answer = await member.swap(IDENTITY_KEY, row?.version, { ...next, untilMs: nowMs + MAX_LATE_MS })
   return shownIn(answer.applied === true ? { ...answer, row: next } : answer, member)
 }
 
 function shownIn(seen: Seen, member: Rows): Shown {
-  if (!seen.row) return { member, seen }
+  if (!seen.row || String(seen.row.body) === BLANK) return { member, seen }
   const { id, roster: ids, keepMs } = parsed(String(seen.row.body))
   if (typeof id === 'string' && (ids === undefined || Array.isArray(ids)))
     return { member, seen, id, roster: ids && { ids, keepMs } }

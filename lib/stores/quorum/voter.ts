@@ -8,7 +8,7 @@ import { longest, readClock } from '../server-clock.ts'
  * bursts took five times as long, and results missed the end of their invocations.
  */
 const FRESH_MS = 100
-/** Requests that leave within this time share one question, in milliseconds. */
+/** Requests that leave within this time share one question, in milliseconds. It also vouches for the answers that we get in that time. */
 const SHARED_MS = 50
 
 /** Asks one member for its identity. */
@@ -19,7 +19,7 @@ export class Voter {
   /** The last one, unless it has failed. */
   #question: { readonly askedAt: ClockReading; readonly answer: Promise<void> } | undefined
   /** When the member has last shown it: by its own clock, and when we had asked. */
-  #shown: { readonly atMs: number; readonly askedAt: ClockReading } | undefined
+  #shown: { readonly at: Interval; readonly askedAt: ClockReading } | undefined
 
   constructor(check: () => Promise<Interval>, runtime: Runtime) {
     this.#check = check
@@ -52,19 +52,20 @@ export class Voter {
   async vouch(now: Interval, question: Promise<void> = this.ask()): Promise<void> {
     const heardAt = readClock(this.#runtime.clock)
     const isFresh = (): boolean => {
-      if (!this.#shown || now.earliest - this.#shown.atMs >= FRESH_MS) return false
-      // Far later by its clock: either it was, or this answer is from a new machine whose clock is behind.
-      return this.#shown.atMs - now.latest < FRESH_MS || longest(this.#shown.askedAt, heardAt) < SHARED_MS
+      if (!this.#shown) return false
+      const { at, askedAt } = this.#shown
+      // Either way: a new machine's clock may be behind that of the lost one.
+      const apartMs = Math.max(now.latest - at.earliest, at.latest - now.earliest)
+      return apartMs < FRESH_MS || longest(askedAt, heardAt) < SHARED_MS
     }
     if (!isFresh()) await this.#briefly(question)
     if (!isFresh()) await this.ask()
-    if (!isFresh()) await this.#askAnew()
   }
 
   #askAnew(): Promise<void> {
     const askedAt = readClock(this.#runtime.clock)
-    const answer = this.#check().then(({ latest }) => {
-      this.#shown = { atMs: latest, askedAt }
+    const answer = this.#check().then((at) => {
+      this.#shown = { at, askedAt }
     })
     this.#question = { askedAt, answer }
     answer.catch(() => {
