@@ -50,10 +50,7 @@ class Handle implements OwnedOperation {
     this.fence = started.fence
     this.attempt = started.attempt
     this.downstreamKey = downstreamKeys(key, started.epoch)
-    this.extend = (ms) =>
-      lease.renew(checkedMs(ms, plan)).then(() => {
-        if (lease.hasEndedEarly) throw lease.endedError()
-      })
+    this.extend = (ms) => extend(lease, checkedMs(ms, plan))
     this.checkpoint = (name, fn) => attempt.checkpoints.take(name, fn)
     this.transact = (items, result) => attempt.transact(items, result)
     this.complete = (result, options) => attempt.completeWithin(options?.within, result)
@@ -72,6 +69,20 @@ class Handle implements OwnedOperation {
 }
 
 export const handleOf = (attempt: Handled): OwnedOperation => new Handle(attempt)
+
+function extend(lease: Claim['lease'], ms: number): Promise<void> {
+  const extended: Promise<void> = lease.renew(ms).then(
+    () => {
+      if (lease.hasEndedEarly) throw lease.endedError()
+    },
+    (error) => {
+      // Nobody waits for a heartbeat, and one that meets the completion must not end the process.
+      if (error?.reason === 'finished') extended.catch(() => undefined)
+      throw error
+    },
+  )
+  return extended
+}
 
 function checkedMs(ms: number, plan: Plan): number {
   // No less than the lease: the next renewal counts on that.

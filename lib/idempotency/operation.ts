@@ -31,7 +31,8 @@ export interface Operation {
   downstreamKey(name: string): string
   /**
    * Makes the lease last at least `ms` (0 to a day) from now, as far as `timeoutMs` and the invocation go. Locks and other
-   * operations, around it or within it, keep their own leases: for work that blocks, raise their `leaseMs`.
+   * operations, around it or within it, keep their own leases: for work that blocks, raise their `leaseMs`. A lease renews itself, and needs
+   * no heartbeat: in a timer without a `catch`, an outage would end the process.
    *
    * @throws LeaseEndedError when the attempt has ended or lost its record; AlonceError `STORE_UNAVAILABLE`, and at once, not
    * by its promise, `CONFIG_INVALID` for another `ms`

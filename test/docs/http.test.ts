@@ -92,3 +92,13 @@ test.each(['00000000-0000-0000-0000-000000000000', 'None', '{{$guid}}'])(
     expect([await pay(key), await pay(key)]).toEqual([1, 1])
   },
 )
+
+test.each([
+  { scope: () => 'ann', live: 'sandbox.shop' },
+  { scope: ({ url }: Request) => ['ann', new URL(url).host], live: 'api.shop' },
+])('docs/guides/http.md: only a scope tells two hosts apart: $live answers', async ({ scope, live }) => {
+  const pay = fetchIdempotency(({ url }) => new Response(new URL(url).host), { store: memoryStore(), operation: 'pay', scope })
+  const send = (host: string) => pay(new Request(`http://${host}/`, { method: 'POST', headers: { 'Idempotency-Key': 'k1' } }))
+  await send('sandbox.shop')
+  expect(await (await send('api.shop')).text()).toBe(live)
+})

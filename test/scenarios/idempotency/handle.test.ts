@@ -1,5 +1,6 @@
+import { setImmediate as turn } from 'node:timers/promises'
 import { AlonceError, currentOperation, makeIdempotent, type Operation, type Store, withIdempotency } from 'alonce'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { type Actor, GRACE, keyOf, LEASE, outcome, type Stage, stage, work } from './stage.ts'
@@ -119,6 +120,23 @@ describe.each(backends)('the operation handle on $name', (backend) => {
     await s.world.run(Promise.all(late))
     expect(a.events.map((event) => event.event)).toEqual(['started', 'completed'])
     expect(await s.record('charge', 'p1')).toMatchObject({ status: 'completed' })
+  })
+
+  test('a heartbeat that falls into the completion does not end the process', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const unhandled = vi.fn()
+    process.on('unhandledRejection', unhandled)
+    onTestFinished(() => void process.off('unhandledRejection', unhandled))
+    const completion = a.wire.hold('once.complete')
+    const call = withIdempotency(options(a), (operation) => {
+      void completion.arrived.then(() => void operation.extend(LEASE))
+      return 'charged'
+    })
+    await s.world.run(completion.arrived)
+    await turn()
+    completion.letGo()
+    expect([await s.world.run(call), unhandled.mock.calls]).toEqual(['charged', []])
   })
 
   test('I7 an extension that is answered after the lease has ended throws', async () => {
