@@ -222,8 +222,8 @@ function operationOf(operation: unknown): string {
   if (typeof operation !== 'string' || operation === '' || operation.length > MAX_OPERATION_CHARS) {
     throw configInvalid('operation', `is required: a name of 1 to ${MAX_OPERATION_CHARS} characters that never changes.`)
   }
-  if (!operation.isWellFormed() || operation === 'undefined' || operation.includes('[object '))
-    throw configInvalid('operation', 'must be valid Unicode text, not "undefined", and without "[object ".')
+  if (!operation.isWellFormed() || /undefined|\[object /.test(operation))
+    throw configInvalid('operation', 'must be valid Unicode text, without "undefined" and "[object ".')
   return operation
 }
 

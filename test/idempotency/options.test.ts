@@ -19,6 +19,7 @@ test.each<[string, object]>([
   ['operation', { operation: undefined }],
   ['operation', { operation: '' }],
   ['operation', { operation: 'undefined' }],
+  ['operation', { operation: 'undefined-order' }],
   ['operation', { operation: 'charge-[object Promise]' }],
   ['operation', { operation: 'x'.repeat(129) }],
   ['operation', { operation: '\ud800' }],

@@ -7,6 +7,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { onceKey } from '../../lib/idempotency/key.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { sleep } from '../../lib/runtime.ts'
+import { identityOf } from '../../lib/stores/quorum/identity.ts'
 import { rowOf } from '../../lib/stores/quorum/register.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
@@ -471,6 +472,21 @@ describe('admitMembers', () => {
     expect(later.row?.body).toBe(row?.body ?? expect.unreachable())
   })
 
+  test('V1 gives no vote if it has stood still while the member was admitted by another, and lost its data again', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    await paidWithoutB()
+    const runtime = world.client()
+    const standstill = Promise.withResolvers<void>()
+    const list = database('c').list.bind(database('c'))
+    vi.spyOn(database('c'), 'list').mockImplementationOnce((query) => standstill.promise.then(() => list(query)))
+    const first = admitMembers(members('xbc'), { runtime }).catch((error) => error)
+    await world.advance(1000)
+    expect((await world.run(admitMembers(members('xbc'), { runtime }))).members).toEqual([1])
+    database('x').lose()
+    standstill.resolve()
+    expect(await world.run(first)).toMatchObject(refusal('STORE_NOT_FOUND', 'Member 1 has lost'))
+  })
+
   test('O14 may take hours', async () => {
     const { world, members, paidWithoutB } = stage()
     await paidWithoutB()
@@ -498,7 +514,7 @@ describe('admitMembers', () => {
     await start('pqr').pay('p')
     network.away = away
     await expect(world.run(admitMembers(members(names), { runtime: world.client() }))).rejects.toMatchObject(refusal(code, words))
-    expect(database('x').peek('quorum')).toBeUndefined()
+    expect((await identityOf(database('x'))).id).toBeUndefined()
   })
 
   test('O14 stops if another member loses its data meanwhile', async () => {
@@ -507,7 +523,7 @@ describe('admitMembers', () => {
     const onProgress = (rows: number) => rows > 1 && database('c').lose()
     const admitting = admitMembers(members('xbc'), { runtime: world.client(), onProgress })
     await expect(world.run(admitting)).rejects.toMatchObject(refusal('STORE_NOT_FOUND', 'Member 3 has lost'))
-    expect(database('x').peek('quorum')).toBeUndefined()
+    expect((await identityOf(database('x'))).id).toBeUndefined()
   })
 
   test('O14 does not believe a list that misses rows', async () => {
@@ -516,7 +532,7 @@ describe('admitMembers', () => {
     const list = vi.spyOn(database('c'), 'list').mockImplementation((query) => database('y').list(query))
     const admitting = admitMembers(members('xbc'), { runtime: world.client(), pageRows: 2 })
     await expect(world.run(admitting)).rejects.toMatchObject(refusal('CONFIG_INVALID', 'c has left out'))
-    expect([database('x').peek('quorum'), list.mock.lastCall?.[0].most]).toEqual([undefined, 2])
+    expect([(await identityOf(database('x'))).id, list.mock.lastCall?.[0].most]).toEqual([undefined, 2])
   })
 
   test.each(['no other record', 'other records'])('O14 refuses a prefix around a quorum that has %s', async (which) => {
@@ -525,7 +541,7 @@ describe('admitMembers', () => {
     if (which === 'other records') await paidWithoutB()
     await world.run(quorumRows(members('abc'), { runtime }).swap('eu/once/pay/p', undefined, paid(world)))
     await expect(world.run(admitMembers(members('xbc'), { runtime }))).rejects.toMatchObject(refusal('CONFIG_INVALID', 'prefix'))
-    expect(database('x').peek('quorum')).toBeUndefined()
+    expect((await identityOf(database('x'))).id).toBeUndefined()
   })
 
   test('O14 leaves the rows of a quorum and of a store alone whose prefixes begin with its own', async () => {
@@ -549,7 +565,7 @@ describe('admitMembers', () => {
     await world.advance(4 * DAY_MS)
     const admitting = admitMembers(members('xbc'), { runtime: world.client(), keepMs: 3 * DAY_MS })
     await expect(world.run(admitting)).rejects.toMatchObject(refusal('CONFIG_INVALID', 'founded without keepMs'))
-    expect(database('x').peek('quorum')).toBeUndefined()
+    expect((await identityOf(database('x'))).id).toBeUndefined()
   })
 
   test('O14 refuses a database that has records', async () => {

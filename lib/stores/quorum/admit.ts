@@ -13,6 +13,7 @@ import {
   rosterOf,
   type Shown,
   whyNoVote,
+  withRow,
   writeIdentity,
 } from './identity.ts'
 import { isRecordKey, isRegister } from './register.ts'
@@ -58,6 +59,8 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
       'must list their rows, or records would be lost. With a keepMs, wait for it, and set hasWaited.',
     )
   for (const shown of emptied) await refuseRecords(shown.member, all.indexOf(shown))
+  // Their rows tell at the end that they have not lost their data once more, with records that came after the copy.
+  const marked = await Promise.all(emptied.map(withRow))
 
   // A repair ends when a majority has the record, and the emptied members are in none.
   let rows = 0
@@ -73,10 +76,11 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   }
 
   const vacant = roster.ids.filter((id) => others.every((other) => other.id !== id))
-  for (const [at, { member }] of emptied.entries()) {
+  for (const [at, { member, seen }] of marked.entries()) {
     // A write is good for an hour after its look.
     const shown = await identityOf(member)
-    if (!shown.roster) await writeIdentity(shown, { id: vacant[at] as string, roster })
+    if (seen.row && shown.seen.row?.version === seen.row.version && !shown.roster)
+      await writeIdentity(shown, { id: vacant[at] as string, roster })
   }
   const fault = whyNoVote(await Promise.all(members.map(identityOf)), options.keepMs).find(Boolean)
   if (fault) throw fault

@@ -32,10 +32,13 @@ export const identityOf = async (member: Rows): Promise<Shown> => shownIn(await 
 /** The row before it has an id. */
 const BLANK = '{}'
 
+/** Gives the member a blank row, if it has none. @throws AlonceError */
+export const withRow = async (shown: Shown): Promise<Shown> => (shown.seen.row ? shown : write(shown, BLANK))
+
 /** Writes over what was shown. @returns what is there then: another process may have been first. @throws AlonceError */
 export async function writeIdentity(given: Shown, { id, roster }: Identity): Promise<Shown> {
   // Never in one write: a client may send it again, to a member that has lost its data since.
-  const shown = given.seen.row ? given : await write(given, BLANK)
+  const shown = await withRow(given)
   if (!shown.seen.row || shown.id !== given.id) return shown
   return write(shown, JSON.stringify({ id, roster: roster?.ids, keepMs: roster?.keepMs }))
 }
