@@ -3,7 +3,8 @@ import type { Payment } from './payment.ts'
 /** The service that charges cards: Stripe, Adyen, or the demo's provider. */
 export interface PaymentProvider {
   /**
-   * Charges the account, once for each idempotency key. If the provider knows the key, it repeats its first answer.
+   * Charges the account, once for each idempotency key. If the provider knows the key, it repeats its first answer. With one that
+   * forgets its keys, as Stripe may after a day, give the operation a `reconcile`: a later retry would charge again.
    *
    * @throws OutcomeUnknown if there was no clear answer. The charge may have been made.
    */
