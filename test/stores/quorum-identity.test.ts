@@ -8,7 +8,7 @@ import { onceKey } from '../../lib/idempotency/key.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { identityOf } from '../../lib/stores/quorum/identity.ts'
-import { rowOf } from '../../lib/stores/quorum/register.ts'
+import { EMPTY, registerOf, rowOf } from '../../lib/stores/quorum/register.ts'
 import { EVER, MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
@@ -118,6 +118,39 @@ describe('a member that has lost its data', () => {
     expect(await start('abc').pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
   })
 
+  test('V1 does not seem to remember by any write from before the loss that arrives after it', async () => {
+    const { world, database, network, start } = stage()
+    const { store } = start('abc')
+    await world.run(store.read(lockKey('earlier')))
+    const swap = vi.spyOn(database('a'), 'swap')
+    network.away = 'a'
+    await world.run(withLock({ store, key: 'job' }, () => world.advance(100).then(() => Object.assign(network, { away: '' }))))
+    await world.settle()
+    expect(registerOf(database('a').peek('lock/job')).accepted).toBeGreaterThan(0)
+    for (const late of [...swap.mock.calls]) {
+      database('a').lose()
+      await database('a').swap(...late)
+      expect(registerOf(database('a').peek('lock/job')).accepted).toBe(0)
+    }
+  })
+
+  test('V1 has no vote with a promise on top of one that has arrived late', async () => {
+    const { world, database, network, members, start } = stage()
+    const runtime = world.client()
+    const [key, promise] = ['once/pay/p', { ...rowOf({ ...EMPTY, promised: world.now }, undefined), untilMs: EVER }]
+    await start('abc').pay('earlier')
+    await database('a').swap(key, undefined, promise)
+    const stale = quorumRows(members('abc'), { runtime })
+    await world.run(stale.load(key))
+    network.away = 'b'
+    await world.run(quorumRows(members('abc'), { runtime }).swap(key, undefined, paid(world)))
+    database('a').lose()
+    await database('a').swap(key, undefined, promise)
+    await world.advance(1000)
+    network.away = 'c'
+    await expect(world.run(stale.swap(key, undefined, paid(world)))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
   test('V1 has no vote with a request that its client has sent again after the restart', async () => {
     const { world, database, network, members, start, paidWithoutB } = stage()
     await paidWithoutB()
@@ -142,7 +175,7 @@ describe('a member that has lost its data', () => {
     await world.advance(1000)
     await world.run(lock.release())
     await world.settle()
-    expect([database('a').peek('lock/held'), await start('abc').pay('p')]).toEqual([undefined, 1])
+    expect([registerOf(database('a').peek('lock/held')).accepted, await start('abc').pay('p')]).toEqual([0, 1])
   })
 
   test('V1 has no vote though the caller has sorted its list of members since', async () => {

@@ -90,7 +90,9 @@ class Acceptor {
    * request is refused by itself, and the next ballot is promised to us.
    */
   async accept(ballot: number, value: Row | undefined): Promise<Answer> {
-    if (this.promised > ballot) return this.read()
+    // A value never makes a row: the request may reach a database that has lost its data since, which would then seem to remember.
+    if (this.promised === 0) await this.prepare(ballot)
+    if (this.promised === 0 || this.promised > ballot) return this.read()
     const next = { promised: ballot + 1, accepted: ballot, seat: this.#seat, value }
     const answer = await this.#swap(ballot, next)
     // A client library that sends twice is refused by its own first sending.

@@ -57,16 +57,16 @@ export function identified(members: readonly Rows[], options: RosterOptions): re
         return seen
       },
       async swap(key, version, next) {
-        const isFirstValue = version === undefined && registerOf(next).accepted > 0
-        // Nothing is written to a stranger, and no first value to a member that may be empty: it would seem to remember.
-        if (!roll.hasVote(seat) || isFirstValue) await voter.ask()
+        // Nothing is written to a stranger.
+        if (!roll.hasVote(seat)) await voter.ask()
         const swapping = member.swap(escaped(key), version, next)
-        // Renewals and results go alone: the version that they name shows that the member remembers.
-        const vouch = version === undefined ? voter.beside() : (now: Interval) => voter.vouch(now)
+        const staysBlank = registerOf(next).accepted === 0
+        // Values go alone: the version that they name shows that the member remembers.
+        const vouch = staysBlank ? voter.beside() : (now: Interval) => voter.vouch(now)
         const answer = await swapping
-        if (answer.applied === true ? version === undefined : isBlank(answer))
+        if (answer.applied === true ? staysBlank : isBlank(answer))
           await vouch(answer.now).catch((error: unknown) => {
-            throw answer.applied === false || registerOf(next).accepted === 0 ? error : unanswered(name, error, true)
+            throw answer.applied === false || staysBlank ? error : unanswered(name, error, true)
           })
         return answer
       },

@@ -37,8 +37,8 @@ export const quorumMutants: readonly Mutant[] = [
   {
     name: 'accepts under a smaller ballot than was promised',
     file: paxos,
-    find: 'if (this.promised > ballot) return this.read()',
-    replace: 'if (this.promised > ballot) await this.read()',
+    find: 'this.promised > ballot) return this.read()',
+    replace: 'this.promised > ballot) await this.read()',
   },
   {
     name: 'takes what members once said for an answer',
