@@ -4,7 +4,7 @@ import middy from '@middy/core'
 import { currentLock, currentOperation } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { majors } from '../scenarios/middy/stage.ts'
 
 const store = memoryStore()
@@ -156,4 +156,33 @@ describe('what the guide warns of', () => {
       .handler(async () => 'paid') as Callable
     expect(await again({ id: 'p1' }, {})).toMatchObject({ outcome: 'too late' })
   })
+})
+
+test('I32 when an `after` answers, an inner operation that fails at its end fails the outer one too', async () => {
+  const real = memoryStore()
+  const execute = real.execute.bind(real)
+  const refusing = vi
+    .spyOn(real, 'execute')
+    .mockImplementation(async (command, given) =>
+      command.type === 'once.complete' && command.key.includes('payment') ? { outcome: 'lost' } : execute(command, given),
+    )
+  const options = { key: () => 1, onEvent: () => undefined }
+  const handler = middy(() => 'paid', aloncePlugin())
+    .use(idempotent({ ...options, store: real, operation: 'request' }))
+    .use(idempotent({ ...options, store: real, operation: 'payment' }))
+    .after(({ response }) => response)
+  const call = () => handler({}, { getRemainingTimeInMillis: () => 30_000 } as never)
+  await expect(call()).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN' })
+  refusing.mockRestore()
+  await expect(call()).rejects.toMatchObject({ code: 'IN_PROGRESS' })
+})
+
+test('I32 a middleware’s work is done again if a later one answers early', async () => {
+  let credits = 0
+  const handler = middy(() => 'report', aloncePlugin())
+    .use(idempotent({ store: memoryStore(), operation: 'report', key: () => 1 }))
+    .before(() => void credits++)
+    .before(() => 'from the cache')
+  for (const _copy of [1, 2]) await handler({}, { getRemainingTimeInMillis: () => 30_000 } as never)
+  expect(credits).toBe(2)
 })

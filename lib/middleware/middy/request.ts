@@ -157,7 +157,9 @@ export async function endAll(request: MiddyRequest, ending: Ending): Promise<voi
   const failures: unknown[] = []
   const { taken } = registryOf(request)
   for (let last = taken.pop(); last; last = taken.pop()) {
-    await last.end(ending).catch((error: unknown) => failures.push(error))
+    // As within a wrapper: what the inner one could not keep is no result for the outer one.
+    const isSpoilt = ending.as === 'returned' && failures.length > 0
+    await last.end(isSpoilt ? { as: 'threw', error: failures[0] } : ending).catch((error: unknown) => failures.push(error))
   }
   if (failures.length > 0) throw failures[0]
 }
