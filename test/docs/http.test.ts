@@ -102,3 +102,12 @@ test.each([
   await send('sandbox.shop')
   expect(await (await send('api.shop')).text()).toBe(live)
 })
+
+test('docs/guides/keys.md: a replay does not write into the arguments', async () => {
+  type Order = { id: number; declined?: boolean }
+  const decline = (order: Order) => void Object.assign(order, { declined: true })
+  const pay = makeIdempotent(decline, { store: memoryStore(), operation: 'pay', key: ({ id }) => id })
+  const deliveries: Order[] = [{ id: 1 }, { id: 1 }]
+  for (const order of deliveries) await pay(order)
+  expect(deliveries).toEqual([{ id: 1, declined: true }, { id: 1 }])
+})
