@@ -161,7 +161,7 @@ function addInterventions(program: Command, action: ActionOf): void {
     .description('complete a stuck or failed operation by hand: it does not run again')
     .requiredOption('--result <json>', 'what every call gets: JSON, or undefined')
     .option('--again', 'correct the result of one that is settled, or replace a stored error')
-    .option('--retain <duration>', 'how long calls get it (default: for good)', (text) =>
+    .option('--retain <duration>', 'how long calls get it (default: as long as the store can)', (text) =>
       text === 'Infinity' ? Infinity : durationOption(SECOND, MAX_RETAIN_MS)(text),
     )
     .action(action((session, parsed) => settleOperation(session, keyOf(parsed), parsed.opts())))

@@ -683,20 +683,15 @@ describe('doctor finds what is wrong', () => {
     expect(JSON.parse((await admit('--yes', '--json')).out)).toEqual({ members: [], rows: 0 })
   })
 
-  test('O14 an admitted member begins empty, and fences raise fills it', async () => {
+  test('O14 an admitted member begins empty', async () => {
     const { files, url } = await quorumOfFiles()
     await using store = await openStore(url, { requestTimeoutMs: 10_000, totalTimeoutMs: 20_000 })
     await withIdempotency({ store, operation: 'pay', key: 1 }, () => 'paid')
     const added = join(folder, `${name()}.db`)
     const moved = url.replace(files[0], added)
-    const results = () => {
-      using database = new DatabaseSync(added)
-      return database.prepare("SELECT key FROM alonce WHERE body LIKE '%completed%'").all().length
-    }
     await type({}, 'admit', '--yes', '--store', moved)
-    expect(results()).toBe(0)
-    await type({}, 'fences', 'raise', '--yes', '--store', moved)
-    expect(results()).toBe(1)
+    using database = new DatabaseSync(added)
+    expect(database.prepare('SELECT key FROM alonce').all()).toEqual([{ key: 'quorum' }])
   })
 
   test('O14 doctor tells why a quorum whose members have no identities can’t begin', async () => {

@@ -520,6 +520,19 @@ describe('admitMembers', () => {
     expect(await world.run(first)).toMatchObject(refusal('STORE_NOT_FOUND', 'Member 1 has lost'))
   })
 
+  test('O14 asks the emptied member no more for many records than for few: its pool would fill, and the last step fail', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    const { pay } = await paidWithoutB()
+    async function requestsTo(name: string): Promise<number> {
+      const load = vi.spyOn(database(name), 'load')
+      await world.run(admitMembers(members(`${name}bc`), { runtime: world.client() }))
+      return load.mock.calls.length
+    }
+    const few = await requestsTo('x')
+    for (const key of 'qrstuvw') await pay(key)
+    expect(await requestsTo('y')).toBe(few)
+  })
+
   test('O14 may take hours', async () => {
     const { world, members, paidWithoutB } = stage()
     await paidWithoutB()

@@ -1,7 +1,7 @@
 import { callable, flag, refuseUnknown, wholeNumber } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
-import type { Rows } from '../rows/rows.ts'
+import { type Rows, unanswered } from '../rows/rows.ts'
 import { contentOf } from './found.ts'
 import {
   countOn,
@@ -47,7 +47,7 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   const { hasWaited, pageRows = 20, onProgress, ...ofQuorum } = options
   wholeNumber('pageRows', pageRows, [1, 1000])
   callable('onProgress', onProgress)
-  const quorum = quorumOf(members, ofQuorum)
+  quorumOf(members, ofQuorum) // refuses wrong options before the first request
   const all = await Promise.all(members.map(identityOf))
   const roster = checkedRoster(all, options.keepMs)
   const emptied = all.filter((shown) => !isOn(roster, shown))
@@ -63,6 +63,10 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   const marked = await Promise.all(emptied.map(withRow))
 
   // A repair ends when a majority has the record, and the emptied members are in none.
+  const quorum = quorumOf(
+    all.map((shown) => (isOn(roster, shown) ? shown.member : absent(shown.member))),
+    ofQuorum,
+  )
   let rows = 0
   for (const { member } of others) {
     for await (const keys of keysOf(member, pageRows)) {
@@ -85,6 +89,12 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   const fault = whyNoVote(await Promise.all(members.map(identityOf)), options.keepMs).find(Boolean)
   if (fault) throw fault
   return { members: emptied.map((shown) => all.indexOf(shown) + 1), rows }
+}
+
+/** Requests that nobody waits for would pile up in the pool of a far member. */
+function absent({ name }: Rows): Rows {
+  const refuse = () => Promise.reject(unanswered(name, new Error('It has lost its data'), false))
+  return { name, load: refuse, swap: refuse }
 }
 
 const naming = (key: string, error: unknown): unknown =>
