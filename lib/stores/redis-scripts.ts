@@ -1,6 +1,7 @@
 import { LARGE_BODY, type Row } from './rows/rows.ts'
 
 // A row is one string: "version purgeAtMs body". The last argument of a script is a tag, with which its answer begins.
+// A second key is a guard, with whose body the answer ends.
 
 const KIND = `local key = KEYS[1] local kind = redis.call('TYPE', key).ok`
 /** A write that changes nothing. A replica, which may be behind, refuses it; a primary whose memory is full does not. */
@@ -17,12 +18,13 @@ const LOOK = `${KIND} local t = redis.call('TIME') local now = t[1] .. string.fo
 local row = kind == 'string' and redis.call('GET', key)
 if kind == 'hash' then local h = redis.call('HMGET', key, 'version', 'purgeAtMs', 'body') row = h[1] and h[2] and h[3] and table.concat(h, ' ') end
 local version = row and row:match('^(%d+) [%d.]* ')
-if kind ~= 'none' and not version then return redis.error_reply('WRONGTYPE ' .. key) end`
+if kind ~= 'none' and not version then return redis.error_reply('WRONGTYPE ' .. key) end
+local guard = KEYS[2] and ((redis.call('GET', KEYS[2]) or ''):match('^%d+ [%d.]* (.*)') or '')`
 
 /** In place of `applied`: nothing was written, and the row is to be fetched by itself. */
 export const LARGE = 2
-const ROW = 'return {ARGV[#ARGV], now, 0, row}'
-const SMALL_ROW = `if row and #row > ${LARGE_BODY} then return {ARGV[#ARGV], now, ${LARGE}, version} end ${ROW}`
+const ROW = 'return {ARGV[#ARGV], now, 0, row, guard}'
+const SMALL_ROW = `if row and #row > ${LARGE_BODY} then return {ARGV[#ARGV], now, ${LARGE}, version, guard} end ${ROW}`
 
 export const LOAD: string = `${LOOK} redis.call(${NO_CHANGE}) ${SMALL_ROW}`
 export const FETCH: string = `${LOOK} redis.call(${NO_CHANGE}) ${ROW}`
@@ -42,12 +44,13 @@ if why then return redis.error_reply(why .. ' This server may be behind') end`
  * A full server lets a script go on that has sent a write. So work that has begun may always change its row: new work would else take all
  * memory that comes free, and no result would get in.
  */
-export const SWAP: string = `${LOOK} local expected, next, purgeAtMs, untilMs, rank = unpack(ARGV)
-if (version or '') ~= expected or tonumber(now) > tonumber(untilMs) then ${NOT_ON_REPLICA} ${SMALL_ROW} end
+export const SWAP: string = `${LOOK} local expected, next, purgeAtMs, untilMs, rank, guardBody = unpack(ARGV)
+if (version or '') ~= expected or tonumber(now) > tonumber(untilMs) or guard and guard ~= guardBody
+then ${NOT_ON_REPLICA} ${SMALL_ROW} end
 if row and rank == 'begun' then redis.pcall(${NO_CHANGE}) end
 if purgeAtMs == '' then redis.call('SET', key, next)
 else redis.call('SET', key, next, 'PX', string.format('%.0f', math.max(purgeAtMs - now, 1))) end
-return {ARGV[#ARGV], now, 1}`
+return {ARGV[#ARGV], now, 1, false, guard}`
 
 export const textOf = ({ version, purgeAtMs, body }: Row): string => `${version} ${purgeAtMs ?? ''} ${body}`
 

@@ -6,6 +6,7 @@ import { FETCH, LARGE, LOAD, RUN, rowIn, SWAP, textOf } from './redis-scripts.ts
 import { slotOf } from './redis-slot.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import {
+  type GuardKey,
   type ListRows,
   type NextRow,
   type Row,
@@ -67,9 +68,9 @@ export function redisRows(options: RedisOptions): Rows {
 }
 
 interface Connection {
-  /** The client's own, by which applications keep apart. `evaluate` puts it before the key. */
+  /** The client's own, by which applications keep apart. `evaluate` puts it before the keys. */
   readonly keyPrefix: string
-  evaluate(script: string, key: string, args: readonly string[]): Promise<unknown>
+  evaluate(script: string, keys: readonly string[], args: readonly string[]): Promise<unknown>
   send(...parts: string[]): Promise<unknown>
   /** If they change during a command, the client may have sent it twice, without a word. */
   sockets(): readonly unknown[]
@@ -77,8 +78,16 @@ interface Connection {
 
 type Answer = Seen & { readonly applied: boolean }
 
+interface Place {
+  readonly key: string
+  readonly guard?: GuardKey | undefined
+}
+
 /** What Redis says of a large row in its place. */
-type Told = Pick<Seen, 'now'> & Pick<Row, 'version'>
+type Told = Omit<Answer, 'row'> & Pick<Row, 'version'>
+
+const CROSS_SLOT = Symbol('the keys are in different slots')
+const ifCrossSlot = (error: unknown) => (/CROSSSLOT/.test(String(error)) ? CROSS_SLOT : Promise.reject(error))
 
 /** One string for each key, which Redis deletes by itself. */
 class RedisRows implements Rows {
@@ -91,6 +100,8 @@ class RedisRows implements Rows {
   readonly #watchers: Watcher[] = []
   /** Of large rows, by key, while they are under way. */
   readonly #fetches = new Map<string, Promise<Seen>>()
+  /** In cluster mode, no script may look at a key and its guard. */
+  #hasSlots = false
 
   constructor(client: RedisOptions['client'], prefix: string) {
     this.#client = client
@@ -113,14 +124,15 @@ class RedisRows implements Rows {
     this.#watchers.push(watcher)
   }
 
-  load(key: string): Promise<Seen> {
-    return this.#run(LOAD, key, [])
+  load(key: string, guard?: GuardKey): Promise<Seen> {
+    return this.#run(LOAD, { key, guard }, [])
   }
 
   async swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
     const before = this.#connection.sockets()
-    const { purgeAtMs = '', untilMs, isBegun } = next
-    const answer = await this.#run(SWAP, key, [version ?? '', textOf(next), purgeAtMs, untilMs, isBegun ? 'begun' : ''])
+    const { purgeAtMs = '', untilMs, isBegun, guard } = next
+    const args = [version ?? '', textOf(next), purgeAtMs, untilMs, isBegun ? 'begun' : '', guard?.body ?? '']
+    const answer = await this.#run(SWAP, { key, guard }, args)
     if (answer.applied) return { ...answer, row: next }
     const after = this.#connection.sockets()
     const isSame = before.length === after.length && before.every((socket, index) => socket === after[index])
@@ -150,7 +162,9 @@ class RedisRows implements Rows {
     const info = await this.#ask(({ send }) => send('INFO', 'server')).catch((error) => {
       if (isAlonceError(error, 'STORE_UNAVAILABLE')) throw error
     })
-    return /run_id:(\w{8})/.exec(String(info))?.[1] ?? String(await this.#ask(({ evaluate }) => evaluate(RUN, this.#prefix, [])))
+    return (
+      /run_id:(\w{8})/.exec(String(info))?.[1] ?? String(await this.#ask(({ evaluate }) => evaluate(RUN, [this.#prefix], [])))
+    )
   }
 
   /** Without a key: in a cluster, that would be another server's. */
@@ -159,26 +173,33 @@ class RedisRows implements Rows {
     return exactly(Number(seconds) * 1000 + Math.floor(Number(micros) / 1000))
   }
 
-  async #run(script: string, key: string, args: readonly (string | number)[]): Promise<Answer> {
+  async #run(script: string, { key, guard }: Place, args: readonly (string | number)[]): Promise<Answer> {
+    if (guard && this.#hasSlots) return this.#run(script, { key }, args)
     const tag = systemRuntime.random.id()
     const ahead = this.#fetches.get(key)
-    const answer = await this.#ask(({ evaluate }) => evaluate(script, this.#prefix + key, [...args.map(String), tag]))
+    const keys = (guard ? [key, guard.key] : [key]).map((one) => this.#prefix + one)
+    const answer = await this.#ask(({ evaluate }) => evaluate(script, keys, [...args.map(String), tag]).catch(ifCrossSlot))
+    if (answer === CROSS_SLOT && guard) {
+      this.#hasSlots = true
+      return this.#run(script, { key }, args)
+    }
     if (answer === 'QUEUED')
       throw transactionOpen('client', 'whose DISCARD would drop the record. Give the store a client of its own.')
     // A client may lose count of its answers when a connection breaks within one, and hand each request that of another.
     if (!Array.isArray(answer) || String(answer[0]) !== tag)
       throw unanswered('redis', new Error('The client has given the answer to another request'), true)
-    const [, now, applied, found]: readonly unknown[] = answer
-    if (Number(applied) === LARGE) return this.#large(key, { version: Number(found), now: exactly(Number(now)) }, ahead)
-    const row = found ? rowIn(String(found)) : undefined
-    return { row, now: exactly(Number(now)), applied: Number(applied) === 1 }
+    const [, now, applied, found, guardBody]: readonly unknown[] = answer
+    const code = Number(applied)
+    const told = { now: exactly(Number(now)), applied: code === 1, ...(guard && { guardBody: String(guardBody) }) }
+    if (code === LARGE) return this.#large({ key, guard }, { ...told, version: Number(found) }, ahead)
+    return { ...told, row: found ? rowIn(String(found)) : undefined }
   }
 
   /**
    * A copy for each try would fill a slow line, ahead of all renewals: so tries share one. `ahead` was under way before our own request,
    * and answers come in order. So it has ended by now, or the client has lost it and may never say so.
    */
-  async #large(key: string, { version, now }: Told, ahead: Promise<Seen> | undefined): Promise<Answer> {
+  async #large({ key, guard }: Place, { version, ...told }: Told, ahead: Promise<Seen> | undefined): Promise<Answer> {
     const rowOf = (copy: Promise<Seen | undefined>) => copy.then((seen) => seen?.row).catch(() => undefined)
     const turn = () => new Promise<undefined>((resolve) => void systemDefer(() => resolve(undefined)))
     const current = this.#fetches.get(key)
@@ -186,11 +207,11 @@ class RedisRows implements Rows {
     // In that turn one may have begun, or ended.
     const behind = this.#fetches.get(key) ?? current
     if (row?.version !== version && behind && behind !== ahead) row = await rowOf(behind)
-    return row?.version === version ? { row, now, applied: false } : this.#fetch(key)
+    return row?.version === version ? { ...told, row } : this.#fetch(key, guard)
   }
 
-  #fetch(key: string): Promise<Answer> {
-    const rest: Promise<Answer> = this.#run(FETCH, key, []).finally(
+  #fetch(key: string, guard: GuardKey | undefined): Promise<Answer> {
+    const rest: Promise<Answer> = this.#run(FETCH, { key, guard }, []).finally(
       () => this.#fetches.get(key) === rest && this.#fetches.delete(key),
     )
     this.#fetches.set(key, rest)
@@ -215,7 +236,7 @@ function connection(client: Ioredis | NodeRedis): Connection {
     return {
       keyPrefix,
       // In small letters, or ioredis 5 does not find the key, and leaves its prefix out.
-      evaluate: (script, key, args) => client.call('eval', script, '1', key, ...args),
+      evaluate: (script, keys, args) => client.call('eval', script, String(keys.length), ...keys, ...args),
       send: (command = '', ...args) => client.call(command, ...args),
       sockets: () => (client.nodes?.() ?? [client]).map(({ stream }) => stream),
     }
@@ -232,7 +253,8 @@ function connection(client: Ioredis | NodeRedis): Connection {
   if (isObject && 'sendCommand' in client && typeof client.sendCommand === 'function')
     return {
       keyPrefix,
-      evaluate: (script, key, args) => client.sendCommand(['EVAL', script, '1', keyPrefix + key, ...args]),
+      evaluate: (script, keys, args) =>
+        client.sendCommand(['EVAL', script, String(keys.length), ...keys.map((key) => keyPrefix + key), ...args]),
       send: (...parts) => client.sendCommand(parts),
       sockets: () => [],
     }

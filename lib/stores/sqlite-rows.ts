@@ -4,6 +4,7 @@ import { AlonceError, type ErrorCode } from '../errors.ts'
 import { exactly } from '../records/time.ts'
 import { type Clock, systemClock } from '../runtime.ts'
 import {
+  type GuardKey,
   type ListedRows,
   type ListRows,
   type NextRow,
@@ -75,18 +76,19 @@ export class FileRows implements Rows {
     this.#clock = clock
   }
 
-  load(key: string): Promise<Seen> {
-    return this.#transaction('BEGIN', ({ get }) => this.#look(get, key)).catch(ifInUse(key))
+  load(key: string, guard?: GuardKey): Promise<Seen> {
+    return this.#transaction('BEGIN', ({ get }) => this.#look(get, key, guard)).catch(ifInUse(key))
   }
 
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
     const isRepeated = next.isBegun === true && this.#cramped.delete(key)
     const write = ({ get, put }: Statements): Swapped => {
-      const seen = this.#look(get, key)
-      if (seen.row?.version !== version || seen.now.latest > next.untilMs) return { ...seen, applied: false }
+      const seen = this.#look(get, key, next.guard)
+      const isAllowed = seen.guardBody === next.guard?.body && seen.now.latest <= next.untilMs
+      if (!isAllowed || seen.row?.version !== version) return { ...seen, applied: false }
       if (!next.isBegun && this.#isRoomClaimed()) throw ROOM_CLAIMED
       put.run(key, next.version, next.body, next.purgeAtMs ?? null)
-      return { row: next, now: seen.now, applied: true }
+      return { ...seen, row: next, applied: true }
     }
     return this.#transaction('BEGIN IMMEDIATE', write).catch((error) => {
       if (next.isBegun && NO_ROOM.includes(codeOf(error.cause)))
@@ -178,9 +180,10 @@ export class FileRows implements Rows {
     }
   }
 
-  #look(get: SqliteStatement, key: string): Seen {
+  #look(get: SqliteStatement, key: string, guard: GuardKey | undefined): Seen {
     const found = get.get(key) as Columns | undefined
-    return { row: found && rowOf(found), now: exactly(this.#clock.wall()) }
+    const seen = { row: found && rowOf(found), now: exactly(this.#clock.wall()) }
+    return guard ? { ...seen, guardBody: (get.get(guard.key) as Columns | undefined)?.body ?? '' } : seen
   }
 
   /** Since this was last asked. One who keeps writing must be waited for: a single try hardly ever hits a gap. */

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -36,6 +37,28 @@ rowsConformance('SQLite', onSqlite, { describe, it })
 // These need their servers.
 rowsConformance('Redis', onRedis, { describe: describe.skipIf(serverMissing('redis')), it })
 rowsConformance('PostgreSQL', onPostgres, { describe: describe.skipIf(serverMissing('postgres')), it })
+
+// The suite lets rows ignore guards. Ours must not.
+test.for([
+  ['SQLite', onSqlite, undefined],
+  ['Redis', onRedis, serverMissing('redis')],
+  ['PostgreSQL', onPostgres, serverMissing('postgres')],
+] as const)('V1 %s tells the guard beside a large row too, and beside a refusal', async ([, open, missing], { skip }) => {
+  skip(missing !== undefined, missing)
+  const [own, key] = [await open(), randomUUID()]
+  const guard = { key: `${key}/guard`, body: 'identity' }
+  const large = { version: Date.now(), body: 'x'.repeat(100_000), purgeAtMs: undefined, untilMs: EVER }
+  await own.swap(guard.key, undefined, { ...large, body: guard.body })
+  const answers = [
+    await own.swap(key, large.version, { ...large, guard }),
+    await own.swap(key, undefined, { ...large, guard }),
+    await own.swap(key, undefined, { ...large, guard }),
+    await own.load(key, guard),
+  ]
+  expect(answers.map(({ guardBody, row }) => [guardBody, row?.body.length])).toEqual(
+    [undefined, 100_000, 100_000, 100_000].map((length) => ['identity', length]),
+  )
+})
 
 const rows = new MemoryRows(Date.now)
 const swapping = (swap: Rows['swap']): Rows => ({ name: 'planted', load: (key) => rows.load(key), swap })
@@ -134,6 +157,18 @@ test.each<[string, string, Rows]>([
   ['an id of the last part', 'keys', keyedBy((key) => key.replace(/.*\//, ''))],
   ['an id of three parts', 'keys', keyedBy((key) => key.split('/', 3).join())],
   ['an id without slashes', 'keys', keyedBy((key) => key.replaceAll('/', '_'))],
+  [
+    'a guard that is told, and not obeyed',
+    'a guard',
+    {
+      name: 'planted',
+      load: (...load) => rows.load(...load),
+      swap: async (key, version, { guard, ...next }) => ({
+        ...(await rows.swap(key, version, next)),
+        guardBody: (await rows.load(key, guard)).guardBody,
+      }),
+    },
+  ],
   ['an upsert', 'a row that is gone', swapping((key, version, next) => rows.swap(key, rows.peek(key) && version, next))],
   ['a purge that does not look again', 'a purge', purgingByKeys()],
   ['a never that is inserted as 0', 'purgeAtMs', neverAsZero('insert')],

@@ -12,7 +12,10 @@ type Distances = readonly (number | 'down')[]
 async function twoCopies() {
   const world = new World()
   const databases = () => ['a', 'b', 'c'].map((name) => new MemoryRows(() => world.now, name))
-  const shared = databases()
+  const [shared, copied] = [databases(), databases()]
+  await world.run(quorumRows(shared, { runtime: world.client() }).load(''))
+  for (const [at, database] of copied.entries())
+    await database.swap('quorum', undefined, { ...(shared[at]?.peek('quorum') ?? expect.unreachable()), untilMs: EVER })
   function start(members: readonly Rows[]) {
     const runtime = world.client()
     const place = { members, distances: [0, 0, 0] as Distances }
@@ -25,14 +28,14 @@ async function twoCopies() {
     const wired = members.map(
       ({ name }, at): Rows => ({
         name,
-        load: async (key) => (await reach(at)).load(key),
+        load: async (...load) => (await reach(at)).load(...load),
         swap: async (...swap) => (await reach(at)).swap(...swap),
       }),
     )
     return { place, rows: quorumRows(wired, { runtime }) }
   }
   const first = { version: world.now, body: 'first', purgeAtMs: undefined, untilMs: EVER }
-  const copies = [start(shared), start(databases())] as const
+  const copies = [start(shared), start(copied)] as const
   await world.run(Promise.all(copies.map(({ rows }) => rows.swap('k', undefined, first))))
   expect(copies[1].place.members.map((one) => (one as MemoryRows).peek('k'))).toEqual(shared.map((one) => one.peek('k')))
   async function write(copy: 0 | 1, distances: Distances) {

@@ -18,7 +18,7 @@ beforeEach(() => void vi.spyOn(process, 'emitWarning').mockReturnValue())
 afterEach(() => vi.restoreAllMocks())
 
 /** Databases are named by letters, and come into being when they are first named. */
-function stage() {
+function stage(guards: 'look for guards' | 'ignore guards' = 'look for guards') {
   const world = new World()
   const databases = new Map<string, MemoryRows>()
   const database = (name: string): MemoryRows => databases.getOrInsertComputed(name, () => new MemoryRows(() => world.now, name))
@@ -32,7 +32,7 @@ function stage() {
   const members = (names: string): Rows[] =>
     [...names].map((name) => ({
       name,
-      load: async (key) => (await reach(name)).load(key),
+      load: async (key, guard) => (await reach(name)).load(key, guards === 'look for guards' ? guard : undefined),
       swap: async (...swap) => (await reach(name)).swap(...swap),
       list: async (query) => (await reach(name)).list(query),
     }))
@@ -62,14 +62,13 @@ function stage() {
 const paid = ({ now }: World) => ({ version: now, body: 'paid', purgeAtMs: undefined, untilMs: EVER })
 const refusal = (code: string, words: string) => ({ code, message: expect.stringContaining(words) })
 
-describe('a member that has lost its data', () => {
+describe.each(['look for guards', 'ignore guards'] as const)('a member that has lost its data, with rows that %s', (guards) => {
   test.each(['that has known it', 'that starts later'])('V1 outvotes no payment, in a process %s', async (which) => {
-    const { world, database, network, start, paidWithoutB } = stage()
+    const { database, network, start, paidWithoutB } = stage(guards)
     const earlier = start('abc')
     await paidWithoutB()
     await earlier.store.read(lockKey('earlier'))
     database('a').lose()
-    await world.advance(100)
     network.away = 'c'
     const { pay } = which === 'that has known it' ? earlier : start('abc')
     expect(await pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
@@ -78,11 +77,21 @@ describe('a member that has lost its data', () => {
     expect(process.emitWarning).toHaveBeenCalledWith(expect.stringContaining('has to do without a: Member 1 has lost'))
   })
 
+  test('V1 has no vote in the very millisecond of its last answer', async () => {
+    const { world, database, network, start, paidWithoutB } = stage(guards)
+    await paidWithoutB()
+    const { store } = start('abc')
+    await store.read(lockKey('earlier'))
+    network.away = 'c'
+    database('a').lose()
+    await expect(world.run(store.read(onceKey('pay', { key: 'p' })))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
   test('V1 has no vote on a new machine whose clock is behind', async () => {
-    const { world, network, members, start, paidWithoutB } = stage()
+    const { world, network, members, start, paidWithoutB } = stage(guards)
     await paidWithoutB()
     let [a, ...others] = members('abc') as [Rows, ...Rows[]]
-    const { store } = start([{ ...a, load: (key) => a.load(key) }, ...others])
+    const { store } = start([{ ...a, load: (...load) => a.load(...load) }, ...others])
     await world.run(store.read(lockKey('earlier')))
     a = new MemoryRows(() => world.now - 60_000)
     await world.advance(1000)
@@ -91,7 +100,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 has no vote after a second, by a clock that counts whole seconds', async () => {
-    const { world, database, network, members, start, paidWithoutB } = stage()
+    const { world, database, network, members, start, paidWithoutB } = stage(guards)
     await paidWithoutB()
     const [a, ...others] = members('abc') as [Rows, ...Rows[]]
     const second = () => world.now - (world.now % 1000)
@@ -105,7 +114,7 @@ describe('a member that has lost its data', () => {
   })
 
   test.each([0, 1, 2])('V1 gets no vote by the founder’s write number %i, which its client sends again', async (write) => {
-    const { database, network, start, paidWithoutB } = stage()
+    const { database, network, start, paidWithoutB } = stage(guards)
     const swap = vi.spyOn(database('a'), 'swap')
     await paidWithoutB()
     database('a').lose()
@@ -119,7 +128,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 does not seem to remember by any write from before the loss that arrives after it', async () => {
-    const { world, database, network, start } = stage()
+    const { world, database, network, start } = stage(guards)
     const { store } = start('abc')
     await world.run(store.read(lockKey('earlier')))
     const swap = vi.spyOn(database('a'), 'swap')
@@ -135,7 +144,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 has no vote with a promise on top of one that has arrived late', async () => {
-    const { world, database, network, members, start } = stage()
+    const { world, database, network, members, start } = stage(guards)
     const runtime = world.client()
     const [key, promise] = ['once/pay/p', { ...rowOf({ ...EMPTY, promised: world.now }, undefined), untilMs: EVER }]
     await start('abc').pay('earlier')
@@ -152,7 +161,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 has no vote with a request that its client has sent again after the restart', async () => {
-    const { world, database, network, members, start, paidWithoutB } = stage()
+    const { world, database, network, members, start, paidWithoutB } = stage(guards)
     await paidWithoutB()
     const [a, ...others] = members('abc') as [Rows, ...Rows[]]
     const restart = async (): Promise<void> => {
@@ -166,7 +175,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 gets no value from a process that had not reached it for that key: it would seem to remember', async () => {
-    const { world, database, network, start, paidWithoutB } = stage()
+    const { world, database, network, start, paidWithoutB } = stage(guards)
     const { store } = await paidWithoutB()
     network.away = 'a'
     const lock = await world.run(acquireLock({ store, key: 'held' }))
@@ -179,7 +188,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 has no vote though the caller has sorted its list of members since', async () => {
-    const { database, members, start, paidWithoutB } = stage()
+    const { database, members, start, paidWithoutB } = stage(guards)
     await paidWithoutB()
     const list = members('acb')
     const { pay } = start(list)
@@ -191,7 +200,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 is not vouched for by an answer that has lain in a socket while the process stood still', async () => {
-    const { world, database, network, members, start, paidWithoutB } = stage()
+    const { world, database, network, members, start, paidWithoutB } = stage(guards)
     await paidWithoutB()
     const [a, ...others] = members('abc') as [Rows, ...Rows[]]
     let lying: Promise<void> | undefined
@@ -213,7 +222,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 nor by one that it gave before the process stood still, with a request still to send', async () => {
-    const { world, database, network, members, start, paidWithoutB } = stage()
+    const { world, database, network, members, start, paidWithoutB } = stage(guards)
     await paidWithoutB()
     const [a, ...others] = members('abc') as [Rows, ...Rows[]]
     const key = onceKey('pay', { key: 'p' })
@@ -238,7 +247,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('V1 two of three found no new quorum, whether the third answers or not', async () => {
-    const { database, network, start, paidWithoutB } = stage()
+    const { database, network, start, paidWithoutB } = stage(guards)
     await paidWithoutB()
     for (const name of 'ab') database(name).lose()
     const unprotected = { onStoreUnavailable: 'run-unprotected' }
@@ -248,7 +257,7 @@ describe('a member that has lost its data', () => {
   })
 
   test('does not hide the records of the others from a list', async () => {
-    const { world, database, network, members, paidWithoutB } = stage()
+    const { world, database, network, members, paidWithoutB } = stage(guards)
     await paidWithoutB()
     database('a').lose()
     const rows = quorumRows(members('abc'), { runtime: world.client() })
@@ -257,6 +266,62 @@ describe('a member that has lost its data', () => {
     network.away = 'c'
     await expect(rows.list?.({ prefix: '', from: second?.next, most: 9 })).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
   })
+})
+
+describe('a member whose rows look for guards', () => {
+  test.each(['an empty server', 'a member of another quorum'])(
+    'V1 gets no vote for %s that its name leads to as well',
+    async (which) => {
+      const { database, network, members, start, paidWithoutB } = stage()
+      await paidWithoutB()
+      if (which !== 'an empty server') await start('xyz').pay('other')
+      const [a, b, c, x] = members('abcx') as [Rows, Rows, Rows, Rows]
+      const { pay } = start([{ ...x, load: (key, guard) => (key === 'quorum' ? a : x).load(key, guard) }, b, c])
+      network.away = 'c'
+      expect(await pay('p')).toMatchObject({ code: 'STORE_UNAVAILABLE' })
+      network.away = ''
+      expect([await pay('p'), database('x').peek(onceKey('pay', { key: 'p' }))]).toEqual([1, undefined])
+      expect(process.emitWarning).toHaveBeenCalledWith(expect.stringContaining('leads to more than one database'))
+    },
+  )
+
+  test('V1 takes none of the writes from before its loss, though all arrive in their order', async () => {
+    const { database, start } = stage()
+    await start('abc').pay('earlier')
+    const swap = vi.spyOn(database('a'), 'swap')
+    await start('abc').pay('p')
+    database('a').lose()
+    for (const late of [...swap.mock.calls]) await database('a').swap(...late)
+    expect([swap.mock.calls.length > 0, database('a').peek(onceKey('pay', { key: 'p' }))]).toEqual([true, undefined])
+  })
+
+  test('V1 has one vote if it moves to the name of another, and its own name comes back', async () => {
+    const { world, network, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    const names = [...'abc']
+    const at = (seat: number) => members(names[seat] as string)[0] as Rows
+    const { store, pay } = start(
+      names.map((name, seat) => ({ name, load: (...load) => at(seat).load(...load), swap: (...swap) => at(seat).swap(...swap) })),
+    )
+    await pay('q')
+    network.away = 'x'
+    names.splice(0, 2, 'b', 'x')
+    expect(await pay('r')).toBe(3)
+    names.splice(1, 2, 'b', 'x')
+    await expect(world.run(store.read(onceKey('pay', { key: 'p' })))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+})
+
+test('a wrapper may change the keys of a member, and pass the guard on as it is', async () => {
+  const { members, start } = stage()
+  const under = (rows: Rows): Rows => ({
+    name: rows.name,
+    load: (key, ...rest) => rows.load(`eu:${key}`, ...rest),
+    swap: (key, ...rest) => rows.swap(`eu:${key}`, ...rest),
+  })
+  expect(await start('abc').pay('p')).toBe(1)
+  const pay = () => start(members('abc').map(under)).pay('p')
+  expect([await pay(), await pay()]).toEqual([2, 2])
 })
 
 describe('a wrong list of members', () => {
@@ -373,6 +438,15 @@ describe('a new quorum', () => {
     expect(await start('xyx').pay('p')).toMatchObject(refusal('CONFIG_INVALID', 'Members 1 and 3 are one database'))
   })
 
+  test('V1 is not founded on the records of one member and two empty ones that can’t list', async () => {
+    const { database, members, start, paidWithoutB } = stage()
+    await paidWithoutB()
+    for (const name of 'abc') database(name).delete('quorum')
+    const unlisting = (names: string) => [...members(names).map(({ list: _, ...rows }) => rows), ...members('c')]
+    expect(await start(unlisting('xy')).pay('p')).toMatchObject(refusal('STORE_SCHEMA', 'Member 1 has no records'))
+    expect(await start(unlisting('ab')).pay('p')).toBe(1)
+  })
+
   test('keeps the records of one that was made before members had an identity', async () => {
     const { database, start, paidWithoutB } = stage()
     await paidWithoutB()
@@ -401,15 +475,21 @@ describe('a new quorum', () => {
   })
 })
 
-test('I45 identities cost a first call no round trip, and a burst one request for each member', async () => {
-  const { world, database, network, paidWithoutB } = stage()
-  const { charge } = await paidWithoutB()
-  await world.advance(1000)
-  network.tripMs = 300
-  const [sinceMs, load] = [world.now, vi.spyOn(database('a'), 'load')]
-  await world.run(Promise.all(Array.from({ length: 50 }, (_, n) => charge(`burst-${n}`))))
-  expect([world.now - sinceMs, load.mock.calls.filter(([key]) => key === 'quorum').length]).toEqual([3 * 300 + 1, 1])
-})
+test.each([
+  ['look for guards', 3, 0],
+  ['ignore guards', 4, 1],
+] as const)(
+  'I45 with rows that %s, a burst of first calls takes %i round trips, and %i questions',
+  async (guards, trips, questions) => {
+    const { world, database, network, paidWithoutB } = stage(guards)
+    const { charge } = await paidWithoutB()
+    await world.advance(1000)
+    network.tripMs = 300
+    const [sinceMs, load] = [world.now, vi.spyOn(database('a'), 'load')]
+    await world.run(Promise.all(Array.from({ length: 50 }, (_, n) => charge(`burst-${n}`))))
+    expect([world.now - sinceMs, load.mock.calls.filter(([key]) => key === 'quorum').length]).toEqual([trips * 300, questions])
+  },
+)
 
 test.each(['refused', 'left unanswered'])('I33 one connection to each member will do, if further logins are %s', async (how) => {
   const { world, network, members, start, paidWithoutB } = stage()
@@ -430,7 +510,7 @@ test.each(['refused', 'left unanswered'])('I33 one connection to each member wil
     }
     // PostgreSQL's writes leave at the end of the turn.
     const swap: Rows['swap'] = (...write) => turn().then(() => through(() => rows.swap(...write)))
-    return { ...rows, load: (key) => through(() => rows.load(key)), swap }
+    return { ...rows, load: (...load) => through(() => rows.load(...load)), swap }
   })
   const { pay } = start(single)
   const charges = []

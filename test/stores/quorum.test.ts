@@ -46,7 +46,7 @@ function far(rows: Rows, { timer }: Runtime, oneWayMs = 75): Rows {
   const later = <T>(work: () => Promise<T>): Promise<T> => sleep(timer, oneWayMs).then(work)
   return {
     name: rows.name,
-    load: (key) => later(() => rows.load(key)).then((seen) => later(async () => seen)),
+    load: (...load) => later(() => rows.load(...load)).then((seen) => later(async () => seen)),
     swap: (...swap) => later(() => rows.swap(...swap)).then((swapped) => later(async () => swapped)),
   }
 }
@@ -62,9 +62,9 @@ describe('requests to the databases', () => {
   let requests = 0
   const counted = (rows: Rows): Rows => ({
     name: rows.name,
-    load: (key) => {
+    load: (...load) => {
       requests++
-      return rows.load(key)
+      return rows.load(...load)
     },
     swap: (...swap) => {
       requests++
@@ -161,7 +161,7 @@ describe('requests to the databases', () => {
     expect(await tookMs(rows.list?.({ prefix: 'lock/listed', from: undefined, most: 10 }))).toBeLessThan(100)
   })
 
-  test('six to acquire a new lock, three to renew, to release and to replay, nine for a first guarded call; after a pause, three more', async () => {
+  test('six to acquire a new lock, three to renew, to release and to replay, nine for a first guarded call', async () => {
     // In virtual time: a renewal in the millisecond of its grant may have nothing to write, and reads first.
     const world = new World()
     const members = ['a', 'b', 'c'].map((name) => counted(new MemoryRows(() => world.now, name)))
@@ -178,13 +178,10 @@ describe('requests to the databases', () => {
     await world.advance(1000)
     expect(await costOf(() => lock.renew())).toBe(3)
     expect(await costOf(() => lock.release())).toBe(3)
-    expect(await costOf(() => acquireLock({ store, key: 'b' }))).toBe(6 + 3)
-    expect(await costOf(() => acquireLock({ store, key: 'c' }))).toBe(6)
+    expect(await costOf(() => acquireLock({ store, key: 'b' }))).toBe(6)
     const charge = (from: typeof store) => () => withIdempotency({ store: from, operation: 'charge', key: 'p1' }, () => 'charged')
     expect(await costOf(charge(store))).toBe(9)
-    // The question for the identity leaves a moment after the request.
-    const replay = () => charge(another)().then(() => world.advance(1))
-    expect([await costOf(replay), await costOf(replay)]).toEqual([3 + 3, 3])
+    expect(await costOf(charge(another))).toBe(3)
   })
 })
 
@@ -399,8 +396,9 @@ describe('the port', () => {
     const members = await three()
     const swap = vi.spyOn(members[0], 'swap')
     await quorumRows(members).swap('k', undefined, { ...row(Date.now()), untilMs: EVER })
-    const request = swap.mock.calls[0] ?? expect.unreachable()
-    const arriving = (lateMs: number) => new MemoryRows(() => Date.now() + lateMs).swap(...request)
+    const [key, version, next] = swap.mock.calls[0] ?? expect.unreachable()
+    const arriving = (lateMs: number) =>
+      new MemoryRows(() => Date.now() + lateMs).swap(key, version, { ...next, guard: undefined })
     expect([(await arriving(0)).applied, (await arriving(2 * MAX_LATE_MS)).applied]).toEqual([true, false])
   })
 

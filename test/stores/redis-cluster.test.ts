@@ -4,11 +4,13 @@ import { diagnose } from '../../lib/cli/rows/doctor.ts'
 import { withIdempotency } from '../../lib/index.ts'
 import { notInstalled } from '../../lib/stores/clients/connected.ts'
 import { withIoredis, withNodeRedis } from '../../lib/stores/clients/redis.ts'
+import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows, redisStore } from '../../lib/stores/redis.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
 import { type Server, startRedis } from '../../scripts/servers.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
 import { PATIENT } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
 
@@ -70,6 +72,19 @@ test.skipIf(missing)('the Cluster of ioredis spreads records over its primaries,
   expect(charged.toSorted()).toEqual(ORDERS.toSorted())
   expect(one).toEqual(other)
   for (const { admin } of [first, second]) expect(await admin.keys('spread:*')).not.toEqual([])
+})
+
+test.skipIf(missing)('V1 a cluster votes in a quorum, though no script may look at a key and its guard', async () => {
+  await clusterStore('member:')
+  const client = new Cluster([first.server.url], { slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+  onTestFinished(() => client.disconnect())
+  const [kept, emptied] = [new MemoryRows(Date.now), new MemoryRows(Date.now)]
+  const store = quorumStore([redisRows({ client, prefix: 'member:' }), kept, emptied], PATIENT)
+  const charged: string[] = []
+  await pay(store, 'earlier', [])
+  emptied.lose()
+  for (const key of [...ORDERS, ...ORDERS]) await pay(store, key, charged)
+  expect(charged).toEqual(ORDERS)
 })
 
 test.skipIf(missing)('doctor finds no error on either primary, and says which client a cluster needs', async () => {

@@ -1,5 +1,5 @@
 import { exactly } from '../../lib/records/time.ts'
-import type { ListedRows, ListRows, NextRow, Row, Rows, Seen, Swapped } from '../../lib/stores/rows/rows.ts'
+import type { GuardKey, ListedRows, ListRows, NextRow, Row, Rows, Seen, Swapped } from '../../lib/stores/rows/rows.ts'
 
 /** For a swap that may be late. */
 export const EVER = Number.MAX_SAFE_INTEGER
@@ -16,14 +16,19 @@ export class MemoryRows implements Rows {
     this.#nowMs = nowMs
   }
 
-  async load(key: string): Promise<Seen> {
-    return { row: this.#rows.get(key), now: exactly(this.#nowMs()) }
+  async load(key: string, guard?: GuardKey): Promise<Seen> {
+    return { row: this.#rows.get(key), now: exactly(this.#nowMs()), ...(guard && { guardBody: this.#bodyOf(guard) }) }
   }
 
-  async swap(key: string, version: number | undefined, { untilMs, ...next }: NextRow): Promise<Swapped> {
-    const applied = this.#rows.get(key)?.version === version && this.#nowMs() <= untilMs
+  async swap(key: string, version: number | undefined, { untilMs, guard, ...next }: NextRow): Promise<Swapped> {
+    const applied =
+      this.#rows.get(key)?.version === version && this.#nowMs() <= untilMs && (!guard || this.#bodyOf(guard) === guard.body)
     if (applied) this.#rows.set(key, next)
-    return { ...(await this.load(key)), applied }
+    return { ...(await this.load(key, guard)), applied }
+  }
+
+  #bodyOf({ key }: GuardKey): string {
+    return this.#rows.get(key)?.body ?? ''
   }
 
   async purge(most: number): Promise<number> {

@@ -66,7 +66,7 @@ function calm(members: readonly Rows[], join: (members: readonly Rows[]) => Rows
   const quorum = join(
     members.map(({ name, load, swap }) => ({
       name,
-      load: (key) => tracked(load(key)),
+      load: (...asked) => tracked(load(...asked)),
       swap: (...swapped) => tracked(swap(...swapped)),
     })),
   )

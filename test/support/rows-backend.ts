@@ -64,12 +64,13 @@ export function inVirtualTime(rows: Rows, world: World, prefix: string): Rows {
   return {
     name: rows.name,
     followsCaller: false,
-    load: (key) => answer(rows.load(prefix + key)),
+    load: (key, guard) => answer(rows.load(prefix + key, guard && { key: prefix + guard.key })),
     swap: (key, version, next) => {
+      const guard = next.guard && { ...next.guard, key: prefix + next.guard.key }
       const before = version === undefined ? undefined : version + aheadMs
       // What is in time stays so: a test does not wait for the real time, which goes on.
       const untilMs = world.now > next.untilMs ? 0 : EVER
-      return answer(rows.swap(prefix + key, before, { ...moved(next, aheadMs), untilMs }))
+      return answer(rows.swap(prefix + key, before, { ...moved(next, aheadMs), untilMs, guard }))
     },
   }
 }

@@ -3,6 +3,8 @@ import { refuseUnknown } from '../../check.ts'
 import { configInvalid, isAlonceError } from '../../errors.ts'
 import { systemDefer, systemRuntime } from '../../runtime.ts'
 import {
+  type Guard,
+  type GuardKey,
   type ListedRows,
   type ListRows,
   type NextRow,
@@ -30,7 +32,17 @@ import {
   takesBatches,
   type Value,
 } from './client.ts'
-import { isLarge, MAX_BATCHED_BODY, purgeSeconds, type Statements, seen, statements, type Write, writerOf } from './sql.ts'
+import {
+  type ByKey,
+  isLarge,
+  MAX_BATCHED_BODY,
+  purgeSeconds,
+  type Statements,
+  seen,
+  statements,
+  type Write,
+  writerOf,
+} from './sql.ts'
 
 export interface PostgresRowsOptions {
   readonly client: PostgresClient
@@ -51,7 +63,11 @@ export function postgresRows(options: PostgresRowsOptions): Rows {
 interface Swap {
   readonly key: string
   readonly values: Value[]
+  readonly guard: Guard | undefined
 }
+
+const valuesOf = (guard: Guard | undefined): Value[] => (guard ? [guard.key, guard.body] : [])
+const isSame = (a: Guard | undefined, b: Guard | undefined): boolean => a?.key === b?.key && a?.body === b?.body
 
 class PostgresRows implements Rows {
   readonly name = 'postgres'
@@ -86,54 +102,64 @@ class PostgresRows implements Rows {
     this.#watchers.push(watcher)
   }
 
-  async load(key: string): Promise<Seen> {
-    const [answer] = await this.#all(this.#sql.load, [key], key)
-    return isLarge(answer) ? this.#fetch(key) : seen(answer)
+  async load(key: string, guard?: GuardKey): Promise<Seen> {
+    const [answer] = await this.#all(this.#by(guard).load, guard ? [key, guard.key] : [key], key)
+    return isLarge(answer) ? this.#fetch(key, guard) : seen(answer)
   }
 
-  async #fetch(key: string): Promise<Seen> {
-    const rest = this.#all(this.#sql.fetch, [key])
+  async #fetch(key: string, guard: GuardKey | undefined): Promise<Seen> {
+    const rest = this.#all(this.#by(guard).fetch, guard ? [key, guard.key] : [key])
     for (const watcher of this.#watchers) watcher(rest)
     return seen((await rest)[0])
   }
 
   async swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
+    const { guard } = next
     const values = [key, next.version, next.body, purgeSeconds(next.purgeAtMs), next.untilMs]
     if (version !== undefined) values.push(version)
     const kind = version === undefined ? 'insert' : 'update'
     const batches = next.body.length <= MAX_BATCHED_BODY ? this.#batches?.[kind] : undefined
-    const answer = (batches && (await batches.add({ key, values }))) ?? (await this.#all(this.#sql[kind], values, key))[0]
-    if (isLarge(answer)) return { ...(await this.#fetch(key)), applied: false }
+    const answer =
+      (batches && (await batches.add({ key, values, guard }))) ??
+      (await this.#all(this.#by(guard)[kind], [...values, ...valuesOf(guard)], key))[0]
+    if (isLarge(answer)) return { ...(await this.#fetch(key, guard)), applied: false }
     const there = seen(answer, next)
     if (there.row === next) {
       const overtaken = this.#hidesTransactions && (await this.#unlessKept(writerOf(answer), key, next))
-      return overtaken || { now: there.now, row: next, applied: true }
+      return overtaken || { ...there, applied: true }
     }
     // The answer shows the table as it was when the statement began, and a batch's has no large rows. Another look shows the rest.
-    return { ...(there.row && there.row.version !== version ? there : await this.load(key)), applied: false }
+    const isWhole = there.guardBody !== guard?.body || (there.row && there.row.version !== version)
+    return { ...(isWhole ? there : await this.load(key, guard)), applied: false }
+  }
+
+  #by(guard: GuardKey | undefined): ByKey {
+    return guard ? this.#sql.guarded : this.#sql
   }
 
   /**
    * Our write may have been the first of an open transaction. By now that may have ended, or another begun: so we ask by its number.
    * A newer row says nothing of ours: it may have been written over it, or after its rollback.
    */
-  async #unlessKept(writer: string, key: string, { version, body }: Row): Promise<Swapped | undefined> {
+  async #unlessKept(writer: string, key: string, { version, body, guard }: NextRow): Promise<Swapped | undefined> {
     const unknown = (error: unknown): never => {
       throw unanswered(this.name, error, true)
     }
     const [ending] = await this.#all(this.#sql.kept, [writer, key, version, hash('sha256', body)]).catch(unknown)
     if (ending?.['whole'] !== 'committed') throw inTransaction()
     if (ending['there'] === 'true') return undefined
-    const there = await this.load(key).catch(unknown)
+    const there = await this.load(key, guard).catch(unknown)
     if (!there.row || there.row.version <= version) throw inTransaction()
     return { ...there, applied: 'unknown' }
   }
 
   /** No answers: nothing was written, and each is to be sent alone. */
   async #write(kind: Write, swaps: readonly Swap[]): Promise<readonly (Answer | undefined)[]> {
-    if (swaps.length === 1 || this.#isFailing) return []
+    const guard = swaps[0]?.guard
+    if (swaps.length === 1 || this.#isFailing || swaps.some((swap) => !isSame(swap.guard, guard))) return []
+    const values = ([] as Value[]).concat(...swaps.map((swap) => swap.values), valuesOf(guard))
     try {
-      return await this.#all(this.#sql.batch(kind, swaps.length), ([] as Value[]).concat(...swaps.map(({ values }) => values)))
+      return await this.#all(this.#by(guard).batch(kind, swaps.length), values)
     } catch (error) {
       // One row may be the reason, and would spoil each batch that it is tried in.
       if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied === false) return []

@@ -25,24 +25,11 @@ function quoted(table: string): string {
   throw configInvalid('table', 'must be a name of small letters, digits and "_", with its schema if it needs one: "app.alonce".')
 }
 
-type Name =
-  | 'load'
-  | 'fetch'
-  | 'insert'
-  | 'update'
-  | 'purge'
-  | 'list'
-  | 'pin'
-  | 'share'
-  | 'lock'
-  | 'write'
-  | 'same'
-  | 'level'
-  | 'spoil'
-  | 'ending'
-  | 'kept'
+type Name = 'purge' | 'list' | 'pin' | 'share' | 'lock' | 'write' | 'same' | 'level' | 'spoil' | 'ending' | 'kept'
 export type Write = 'insert' | 'update'
-export type Statements = { readonly [name in Name]: string } & { batch(kind: Write, count: number): string }
+/** What reads or writes rows by their keys. */
+export type ByKey = { readonly [name in Write | 'load' | 'fetch']: string } & { batch(kind: Write, count: number): string }
+export type Statements = { readonly [name in Name]: string } & ByKey & { readonly guarded: ByKey }
 
 /** Version, end and body in one text: clients take longer over each column than over the rest of an answer. */
 const ROW = `r.version || ' ' || coalesce((extract(epoch FROM r.purge_at) * 1000)::text, '') || ' ' || r.body`
@@ -71,36 +58,70 @@ const answer = (isWritten: string, row: string): string =>
 /** For Pgpool-II, which sends what only reads to a replica, within a transaction too. */
 const SELECT = '/*NO LOAD BALANCE*/ SELECT'
 
-const load = (row: string): string => `${SELECT} concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
-  WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${row} ELSE '${OPEN}' END) AS seen, ${tag(2)}`
+/** For a statement with so many values of its own: how a read ends, and how a write does, and on what condition. */
+interface Terms {
+  readonly table: string
+  read(values: number): string
+  write(values: number): { readonly isAllowed: string; readonly end: string }
+}
+
+const unguarded = (table: string): Terms => ({
+  table,
+  read: (values) => tag(values + 1),
+  write: (values) => ({ isAllowed: IS_FREE, end: tag(values + 1) }),
+})
+
+/** The guard's key follows the statement's own values. In a write, its body follows that. */
+function guarded(table: string): Terms {
+  const bodyAt = (place: number): string => `coalesce((SELECT g.body FROM ${table} g WHERE g.key = $${place}::text), '')`
+  return {
+    table,
+    read: (values) => `${bodyAt(values + 1)} AS guard, ${tag(values + 2)}`,
+    write: (values) => ({
+      isAllowed: `${IS_FREE} AND ${bodyAt(values + 1)} = $${values + 2}::text`,
+      end: `${bodyAt(values + 1)} AS guard, ${tag(values + 3)}`,
+    }),
+  }
+}
 
 /**
  * Nothing here waits for a transaction of somebody else's that has changed the row and is still open: the connection would be missing to
  * others meanwhile. What is locked is skipped, and a row that is there is not inserted against.
  */
-export function statements(name: string): Statements {
-  const table = quoted(name)
+function byKey(terms: Terms): ByKey {
+  const { table } = terms
   const row = `(SELECT CASE WHEN octet_length(r.body) > ${LARGE_BODY} THEN '${LARGE}' ELSE ${ROW} END FROM ${table} r WHERE r.key = $1)`
+  const load = (found: string): string => `${SELECT} concat_ws(' ', ${NOW_MS}, CASE WHEN pg_is_in_recovery() THEN '${REPLICA}'
+    WHEN pg_current_xact_id_if_assigned() IS NULL THEN ${found} ELSE '${OPEN}' END) AS seen, ${terms.read(1)}`
   const isInTime = `${NOW_MS} <= $5::bigint`
   const outcome = answer('EXISTS (SELECT FROM done)', row)
-  const locked = `SELECT ${SEEN}, pg_current_xact_id()::text AS id FROM ${table} r
-    WHERE r.key = $1 AND $2::text IN ('', pg_current_xact_id()::text)`
+  const [insert, update] = [terms.write(5), terms.write(6)]
   const batches: { [kind in Write]: string[] } = { insert: [], update: [] }
   return {
-    batch: (kind, count) => (batches[kind][count] ??= batch(table, kind, count)),
+    batch: (kind, count) => (batches[kind][count] ??= batch(terms, kind, count)),
     load: load(row),
     fetch: load(`(SELECT ${ROW} FROM ${table} r WHERE r.key = $1)`),
     insert: `WITH ${WRITER}, ${mayUpdate(table)}, done AS (
         INSERT INTO ${table} (key, version, body, purge_at) SELECT $1::text, $2::bigint, $3::text, to_timestamp($4::float8)
-        WHERE ${IS_FREE} AND ${isInTime} AND NOT EXISTS (SELECT FROM ${table} WHERE key = $1)
+        WHERE ${insert.isAllowed} AND ${isInTime} AND NOT EXISTS (SELECT FROM ${table} WHERE key = $1)
         ON CONFLICT (key) DO NOTHING RETURNING 1
-      ) ${outcome}, ${tag(6)}`,
+      ) ${outcome}, ${insert.end}`,
     update: `WITH ${WRITER}, free AS (
-        SELECT key FROM ${table} WHERE ${IS_FREE} AND ${isInTime} AND key = $1 AND version = $6::bigint FOR UPDATE SKIP LOCKED
+        SELECT key FROM ${table} WHERE ${update.isAllowed} AND ${isInTime} AND key = $1 AND version = $6::bigint FOR UPDATE SKIP LOCKED
       ), done AS (
         UPDATE ${table} t SET version = $2::bigint, body = $3::text, purge_at = to_timestamp($4::float8)
         FROM free WHERE t.key = free.key RETURNING 1
-      ) ${outcome}, ${tag(7)}`,
+      ) ${outcome}, ${update.end}`,
+  }
+}
+
+export function statements(name: string): Statements {
+  const table = quoted(name)
+  const locked = `SELECT ${SEEN}, pg_current_xact_id()::text AS id FROM ${table} r
+    WHERE r.key = $1 AND $2::text IN ('', pg_current_xact_id()::text)`
+  return {
+    ...byKey(unguarded(table)),
+    guarded: byKey(guarded(table)),
     // An array is computed once; a subquery may be run again for each row, and would then find others.
     // Without the order, old statistics can make it a scan of the whole table.
     purge: `WITH gone AS (DELETE FROM ${table} WHERE key = ANY (ARRAY(
@@ -141,13 +162,14 @@ const statusOf = (id: string): string =>
 export const MAX_BATCHED_BODY = 16_384
 
 /** `insert` or `update` for so many rows, with the same values for each. It answers for each, in their order. */
-function batch(table: string, kind: Write, count: number): string {
+function batch({ table, write }: Terms, kind: Write, count: number): string {
   const types = ['text', 'bigint', 'text', 'float8', 'bigint', ...(kind === 'update' ? ['bigint'] : [])]
   const values = Array.from(
     { length: count },
     (_, n) => `(${n},${types.map((type, at) => `$${n * types.length + at + 1}::${type}`)})`,
   )
-  const isAllowed = `${IS_FREE} AND ${NOW_MS} <= a.until`
+  const { isAllowed: mayWrite, end } = write(count * types.length)
+  const isAllowed = `${mayWrite} AND ${NOW_MS} <= a.until`
   // Not NOT EXISTS: that becomes a join, which may change the order of the keys.
   const insert = `asked (n, key, version, body, purge, until) AS (VALUES ${values}), ${mayUpdate(table)}, done AS (
       INSERT INTO ${table} (key, version, body, purge_at) SELECT key, version, body, to_timestamp(purge) FROM asked a
@@ -160,7 +182,7 @@ function batch(table: string, kind: Write, count: number): string {
       FROM free WHERE t.key = free.key RETURNING t.key)`
   const row = `(SELECT ${ROW} FROM ${table} r WHERE r.key = a.key AND octet_length(r.body) <= ${MAX_BATCHED_BODY})`
   return `WITH ${WRITER}, ${kind === 'insert' ? insert : update} ${answer('a.key IN (SELECT key FROM done)', row)},
-    ${tag(count * types.length + 1)} FROM asked a ORDER BY n`
+    ${end} FROM asked a ORDER BY n`
 }
 
 export const isLarge = (answer: Answer | undefined): boolean => answer?.['seen']?.split(' ', 2)[1] === LARGE
@@ -172,14 +194,15 @@ export const writerOf = (answer: Answer | undefined): string => answer?.['seen']
 export function seen(answer: Answer | undefined, next?: Row): Seen {
   const text = answer?.['seen'] ?? ''
   const [time = '', version, purge = ''] = text.split(' ', 3)
-  const now = exactly(Number(time))
-  if (version === undefined) return { now, row: undefined }
-  if (version === 'written') return { now, row: next }
+  const guardBody = answer?.['guard']
+  const told = { now: exactly(Number(time)), ...(typeof guardBody === 'string' && { guardBody }) }
+  if (version === undefined) return { ...told, row: undefined }
+  if (version === 'written') return { ...told, row: next }
   if (version === OPEN) throw inTransaction()
   if (version === REPLICA) throw unanswered('postgres', new Error('This is a replica, and may be behind'), false)
   // The body may have spaces of its own.
   const body = text.slice(time.length + version.length + purge.length + 3)
-  return { now, row: { version: Number(version), body, purgeAtMs: purge === '' ? undefined : Number(purge) } }
+  return { ...told, row: { version: Number(version), body, purgeAtMs: purge === '' ? undefined : Number(purge) } }
 }
 
 const HOUR_MS = 3_600_000

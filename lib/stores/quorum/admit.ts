@@ -2,7 +2,7 @@ import { callable, flag, refuseUnknown, wholeNumber } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
 import { type Rows, unanswered } from '../rows/rows.ts'
-import { contentOf } from './found.ts'
+import { sampleOf } from './found.ts'
 import {
   countOn,
   IDENTITY_KEY,
@@ -101,7 +101,7 @@ const naming = (key: string, error: unknown): unknown =>
   isAlonceError(error, 'STORE_SCHEMA') ? new AlonceError(error.code, `${key}: ${error.message}`, { cause: error }) : error
 
 async function refuseRecords(member: Rows, seat: number): Promise<void> {
-  if ((await contentOf(member)).startsWith('records'))
+  if ((await sampleOf(member)).content.startsWith('records'))
     throw new AlonceError(
       'STORE_SCHEMA',
       `Member ${seat + 1} has records, and no identity. If it is the right database, empty it first.`,

@@ -14,10 +14,9 @@ import { isRecordKey, isRegister, registerOf } from './register.ts'
  */
 export async function found(members: readonly Rows[], keepMs: number | undefined, random: Random): Promise<Roster | undefined> {
   // In this order: records that come after the look at the identities may be those of this very quorum.
-  const contents = await Promise.all(members.map(contentOf))
+  const fault = await whyNotToFound(members)
   let all = await Promise.all(members.map(identityOf))
   if (!rosterOf(all)) {
-    const fault = whyUneven(contents)
     if (fault) throw fault
     all = await Promise.all(all.map(async (shown) => (shown.id ? shown : writeIdentity(shown, { id: random.id() }))))
   }
@@ -41,17 +40,36 @@ type Content = 'nothing' | 'records of a store' | 'records of a quorum' | 'unkno
 /** Redis goes through the keys of others too. A row has its whole result, so few are asked for while there may be many. */
 const SAMPLE_PAGES = [10, 300, 10_000]
 
-export async function contentOf(member: Rows): Promise<Content> {
+/** So many records of one member are looked for in another, whose list does not tell what it has. */
+const PROBES = 10
+
+/** `keys`: of the records that were seen. */
+export async function sampleOf(member: Rows): Promise<{ readonly content: Content; readonly keys: readonly string[] }> {
   let from: string | undefined
   for (const most of SAMPLE_PAGES) {
     const page = await pageOf(member, { prefix: '', from, most })
     if (!page) break
     const records = page.rows.filter((row) => isRecordKey(row.key) && (!isRegister(row) || registerOf(row).accepted > 0))
-    if (records.length > 0) return records.every(isRegister) ? 'records of a quorum' : 'records of a store'
-    if (page.next === undefined) return 'nothing'
+    const keys = records.map(({ key }) => key)
+    if (records.length > 0) return { content: records.every(isRegister) ? 'records of a quorum' : 'records of a store', keys }
+    if (page.next === undefined) return { content: 'nothing', keys }
     from = page.next
   }
-  return 'unknown'
+  return { content: 'unknown', keys: [] }
+}
+
+async function contentsOf(members: readonly Rows[]): Promise<readonly Content[]> {
+  const samples = await Promise.all(members.map(sampleOf))
+  const probes = samples.flatMap(({ keys }) => keys.slice(0, PROBES))
+  const lacksAll = async (member: Rows): Promise<boolean> => {
+    for (const key of probes) if ((await member.load(key)).row) return false
+    return probes.length > 0
+  }
+  return Promise.all(
+    samples.map(async ({ content }, seat) =>
+      content === 'unknown' && (await lacksAll(members[seat] as Rows)) ? 'nothing' : content,
+    ),
+  )
 }
 
 const LIST_TRIES = 3
@@ -84,4 +102,4 @@ const IS_EMPTY = `has no records, and others have, but none has an identity. ${E
 
 /** For members that have no roster yet. It writes nothing. @throws AlonceError */
 export const whyNotToFound = async (members: readonly Rows[]): Promise<AlonceError | undefined> =>
-  whyUneven(await Promise.all(members.map(contentOf)))
+  whyUneven(await contentsOf(members))

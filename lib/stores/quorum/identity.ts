@@ -26,8 +26,9 @@ export interface Shown extends Partial<Identity> {
   readonly seen: Seen
 }
 
-/** @throws AlonceError */
-export const identityOf = async (member: Rows): Promise<Shown> => shownIn(await member.load(IDENTITY_KEY), member)
+/** The row is its own guard here: that shows whether the member's rows, through all their wrappers, find one. @throws AlonceError */
+export const identityOf = async (member: Rows): Promise<Shown> =>
+  shownIn(await member.load(IDENTITY_KEY, { key: IDENTITY_KEY }), member)
 
 /** The row before it has an id. */
 const BLANK = '{}'

@@ -1,7 +1,6 @@
 import { type AlonceError, isAlonceError } from '../../errors.ts'
-import type { Interval } from '../../records/time.ts'
 import type { Runtime } from '../../runtime.ts'
-import { type Rows, type Seen, unanswered } from '../rows/rows.ts'
+import { type Rows, unanswered } from '../rows/rows.ts'
 import { found } from './found.ts'
 import { hear } from './hear.ts'
 import {
@@ -17,8 +16,7 @@ import {
   whyOtherQuorum,
   writeIdentity,
 } from './identity.ts'
-import { registerOf } from './register.ts'
-import { Voter } from './voter.ts'
+import { type Seat, type Vote, Voter } from './voter.ts'
 
 export interface RosterOptions {
   readonly keepMs?: number | undefined
@@ -41,7 +39,7 @@ export function identified(members: readonly Rows[], options: RosterOptions): re
   const roll = new RollCall([...members], options)
   return members.map((member, seat): Rows => {
     const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue } = member
-    const voter = new Voter(() => roll.check(seat), options.runtime)
+    const voter = new Voter(name, roll.seat(seat), options.runtime.timer)
     const list = member.list?.bind(member)
     return {
       name,
@@ -49,27 +47,9 @@ export function identified(members: readonly Rows[], options: RosterOptions): re
       maxResultBytes,
       isSynchronous,
       queue,
-      async load(key) {
-        // The request first: it is the one to get a pool's last connection.
-        const [loading, beside] = [member.load(escaped(key)), voter.ask()]
-        const seen = await loading
-        if (!roll.hasVote(seat) || isBlank(seen)) await voter.vouch(seen.now, beside)
-        return seen
-      },
-      async swap(key, version, next) {
-        // Nothing is written to a stranger.
-        if (!roll.hasVote(seat)) await voter.ask()
-        const swapping = member.swap(escaped(key), version, next)
-        const staysBlank = registerOf(next).accepted === 0
-        // Values go alone: the version that they name shows that the member remembers.
-        const vouch = staysBlank ? voter.beside() : (now: Interval) => voter.vouch(now)
-        const answer = await swapping
-        if (answer.applied === true ? staysBlank : isBlank(answer))
-          await vouch(answer.now).catch((error: unknown) => {
-            throw answer.applied === false || staysBlank ? error : unanswered(name, error, true)
-          })
-        return answer
-      },
+      load: (key) => voter.read((guard) => member.load(escaped(key), guard)),
+      swap: (key, version, next) =>
+        voter.send((guard) => member.swap(escaped(key), version, guard ? { ...next, guard } : next), next),
       watch: (watcher) => member.watch?.(watcher),
       ...(member.purge && { purge: member.purge.bind(member) }),
       // A list, too, says what is not there.
@@ -81,7 +61,7 @@ export function identified(members: readonly Rows[], options: RosterOptions): re
 /** A quorum may be a member of another one, which keeps an identity in it. */
 const escaped = (key: string): string => (key.startsWith(IDENTITY_KEY) ? `${key}+` : key)
 
-const isBlank = ({ row }: Seen): boolean => registerOf(row).accepted === 0
+const isVote = (verdict: Vote | AlonceError | undefined): verdict is Vote => verdict !== undefined && !isAlonceError(verdict)
 
 /** What one process knows of who the members are. */
 class RollCall {
@@ -93,8 +73,8 @@ class RollCall {
   #finding: Promise<Roster | undefined> | undefined
   /** The requests of that search, by seat. */
   #looks: readonly Promise<Shown>[] = []
-  /** By seat, from its last answer: the member's id, or why it has no vote. */
-  readonly #verdicts: (string | AlonceError | undefined)[] = []
+  /** By seat, from its last answer: the member's identity, or why it has no vote. */
+  readonly #verdicts: (Vote | AlonceError | undefined)[] = []
   /** The seats whose last answer is that of a connection that has failed since. */
   readonly #silent = new Set<number>()
   readonly #told = new Set<string>()
@@ -105,29 +85,42 @@ class RollCall {
     this.#majority = Math.floor(members.length / 2) + 1
   }
 
-  hasVote(seat: number): boolean {
-    return typeof this.#verdicts[seat] === 'string'
+  seat(seat: number): Seat {
+    return {
+      vote: () => (isVote(this.#verdicts[seat]) ? this.#verdicts[seat] : undefined),
+      check: () => this.check(seat),
+      heard: (hasAnswered) => (hasAnswered ? this.#silent.delete(seat) : this.#silent.add(seat)),
+      tell: (message) => this.#tell(message),
+    }
   }
 
-  /** @returns the member's time when it showed its identity @throws AlonceError unless it has a vote */
-  async check(seat: number): Promise<Interval> {
+  /** @throws AlonceError unless it has a vote */
+  async check(seat: number): Promise<Vote> {
     const { name } = this.#members[seat] as Rows
-    const [verdict, now] = await this.#verdictOn(seat).catch((error: unknown) => {
+    const verdict = await this.#verdictOn(seat).catch((error: unknown) => {
       this.#silent.add(seat)
       throw error
     })
     this.#silent.delete(seat)
-    const twin = this.#verdicts.findIndex((other, at) => other === verdict && at !== seat && !this.#silent.has(at))
-    const judged = twin < 0 ? verdict : namedTwice(seat, twin)
+    const judged = isVote(verdict) ? this.#unlessTaken(verdict, seat) : verdict
     this.#verdicts[seat] = judged
-    if (typeof judged === 'string') return now
+    if (isVote(judged)) return judged
     if (this.#verdicts.filter((one) => isAlonceError(one)).length > this.#members.length - this.#majority) throw judged
     // As a member that is away: a fault would end waits and elections, when a second one is away for a moment.
     this.#tell(`the quorum has to do without ${name}: ${judged.message}`)
     throw unanswered(name, judged, false)
   }
 
-  async #verdictOn(seat: number): Promise<readonly [string | AlonceError, Interval]> {
+  /** A database has one seat. A connection that has failed gives it up to one that leads there now. */
+  #unlessTaken(vote: Vote, seat: number): Vote | AlonceError {
+    const holder = this.#verdicts.findIndex((other) => isVote(other) && other.id === vote.id)
+    if (holder < 0 || holder === seat) return vote
+    if (!this.#silent.has(holder)) return namedTwice(seat, holder)
+    this.#verdicts[holder] = undefined
+    return vote
+  }
+
+  async #verdictOn(seat: number): Promise<Vote | AlonceError> {
     const member = this.#members[seat] as Rows
     const wasKnown = this.#roster !== undefined
     const finding = this.#roster ?? this.#find()
@@ -136,14 +129,15 @@ class RollCall {
     if (!roster) throw unanswered(member.name, new Error(NEEDS_ALL), false)
     // The quorum may have been founded since.
     if (!(wasKnown || shown.roster)) shown = await identityOf(member)
-    const { now } = shown.seen
-    if (!isOn(roster, shown)) return [notOnRoster(shown, seat), now]
+    if (!isOn(roster, shown)) return notOnRoster(shown, seat)
     if (roster !== this.#roster) throw unanswered(member.name, new Error('No majority has shown its identity'), false)
     const fault = whyOtherQuorum(roster, this.#members.length, this.#options.keepMs)
-    if (fault) return [fault, now]
+    if (fault) return fault
     // Its founder has reached only a majority.
-    if (!shown.roster) shown = await writeIdentity(shown, { id: shown.id, roster })
-    return [shown.roster && isOn(roster, shown) ? shown.id : notOnRoster(shown, seat), now]
+    if (!shown.roster) shown = await writeIdentity(shown, { id: shown.id, roster }).then(() => identityOf(member))
+    if (!(shown.roster && isOn(roster, shown))) return notOnRoster(shown, seat)
+    const body = String(shown.seen.row?.body)
+    return { id: shown.id, guard: shown.seen.guardBody === body ? { key: IDENTITY_KEY, body } : undefined }
   }
 
   /** The likeliest roster. It becomes ours if a majority holds it. */

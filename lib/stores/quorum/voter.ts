@@ -1,84 +1,92 @@
-import type { ClockReading, Interval } from '../../records/time.ts'
-import type { Runtime } from '../../runtime.ts'
-import { longest, readClock } from '../server-clock.ts'
+import type { Timer } from '../../runtime.ts'
+import { type Guard, type GuardKey, type Row, type Seen, type Swapped, unanswered } from '../rows/rows.ts'
+import { IDENTITY_KEY } from './identity.ts'
+import { registerOf } from './register.ts'
 
-/**
- * An identity vouches for what the member answers so soon after it, in milliseconds of the member's own clock: ours can't tell how long a
- * request or an answer has lain on the way. To ask after each answer would leave no gap, but it costs a round trip for each new key:
- * bursts took five times as long, and results missed the end of their invocations.
- */
-const FRESH_MS = 100
-/** Requests that leave within this time share one question, in milliseconds. It also vouches for the answers that we get in that time. */
-const SHARED_MS = 50
+/** A member's identity. */
+export interface Vote {
+  readonly id: string
+  /** The row in which it stands. `undefined`: the member's rows ignore guards. */
+  readonly guard: Guard | undefined
+}
 
-/** Asks one member for its identity. */
+/** What a process knows of one place in its list of members. */
+export interface Seat {
+  /** By the member's last answer. */
+  vote(): Vote | undefined
+  /** Asks the member for it. @throws AlonceError unless it has a vote */
+  check(): Promise<Vote>
+  heard(hasAnswered: boolean): void
+  /** Warns, once for each message. */
+  tell(message: string): void
+}
+
+/** A question waits so long for the one before it, in milliseconds: that may be lost, or wait for a login that hangs. */
+const PATIENCE_MS = 50
+
+const TWO_FACED = 'it shows its identity, but not with each request. Its name leads to more than one database, or to shards.'
+
+const hasValue = (row: Row | undefined): boolean => registerOf(row).accepted > 0
+
+/** Of rows that ignore guards, a value shows that the member remembers. Their "nothing" needs a question afterwards. */
+const isVouched = ({ guardBody, row }: Seen, { guard }: Vote): boolean =>
+  guardBody === undefined ? hasValue(row) : guardBody === guard?.body
+
+/** Lets a member's answer count only if it comes from the database that has the member's identity. */
 export class Voter {
-  /** Gives the member's time. @throws AlonceError unless it has a vote */
-  readonly #check: () => Promise<Interval>
-  readonly #runtime: Runtime
-  /** The last one, unless it has failed. */
-  #question: { readonly askedAt: ClockReading; readonly answer: Promise<void> } | undefined
-  /** When the member has last shown it: by its own clock, and when we had asked. */
-  #shown: { readonly at: Interval; readonly askedAt: ClockReading } | undefined
+  readonly #name: string
+  readonly #seat: Seat
+  readonly #timer: Timer
+  /** The question that has not left yet. */
+  #next: Promise<Vote> | undefined
+  /** When it may. */
+  #turn: Promise<unknown> = Promise.resolve()
 
-  constructor(check: () => Promise<Interval>, runtime: Runtime) {
-    this.#check = check
-    this.#runtime = runtime
+  constructor(name: string, seat: Seat, timer: Timer) {
+    this.#name = name
+    this.#seat = seat
+    this.#timer = timer
   }
 
-  /** It need not be waited for. @throws AlonceError */
-  ask(): Promise<void> {
-    const isShared = this.#question && longest(this.#question.askedAt, readClock(this.#runtime.clock)) < SHARED_MS
-    return (isShared && this.#question?.answer) || this.#askAnew()
+  /** A read need not wait for the identity: that saves a new process a round trip. @throws AlonceError */
+  async read(request: (guard?: GuardKey) => Promise<Seen>): Promise<Seen> {
+    if (this.#seat.vote()) return this.send(request)
+    // The question first: it is the one to get a pool's last connection.
+    const question = this.#ask()
+    const early = this.#turn.then(() => request({ key: IDENTITY_KEY })).catch(() => undefined)
+    const [vote, seen] = await Promise.all([question, early])
+    return seen && isVouched(seen, vote) ? seen : this.send(request)
   }
 
-  /**
-   * Asks a moment after a request: that may leave at the end of this turn, and is the one to get a pool's last connection.
-   *
-   * @returns what vouches for the answer that the member has given at `now`, or throws AlonceError
-   */
-  beside(): (now: Interval) => Promise<void> {
-    let asked: Promise<void> | undefined
-    const ask = (): Promise<void> => {
-      cancel()
-      asked ??= this.ask()
-      return asked
-    }
-    const cancel = this.#runtime.timer.after(1, () => void ask(), 'background')
-    return (now) => this.vouch(now, ask())
-  }
-
-  /** For an answer that the member has given at `now`. @throws AlonceError */
-  async vouch(now: Interval, question: Promise<void> = this.ask()): Promise<void> {
-    const heardAt = readClock(this.#runtime.clock)
-    const isFresh = (): boolean => {
-      if (!this.#shown) return false
-      const { at, askedAt } = this.#shown
-      // Either way: a new machine's clock may be behind that of the lost one.
-      const apartMs = Math.max(now.latest - at.earliest, at.latest - now.earliest)
-      return apartMs < FRESH_MS || longest(askedAt, heardAt) < SHARED_MS
-    }
-    if (!isFresh()) await this.#briefly(question)
-    if (!isFresh()) await this.ask()
-  }
-
-  #askAnew(): Promise<void> {
-    const askedAt = readClock(this.#runtime.clock)
-    const answer = this.#check().then((at) => {
-      this.#shown = { at, askedAt }
+  /** `next`: the row that the request is to write. @throws AlonceError */
+  async send<A extends Seen & Partial<Swapped>>(request: (guard?: Guard) => Promise<A>, next?: Row): Promise<A> {
+    const vote = this.#seat.vote() ?? (await this.#ask())
+    const answer = await request(vote.guard).catch((error: unknown) => {
+      this.#seat.heard(false)
+      throw error
     })
-    this.#question = { askedAt, answer }
-    answer.catch(() => {
-      this.#shown = undefined
-      if (this.#question?.answer === answer) this.#question = undefined
-    })
-    return answer
+    this.#seat.heard(true)
+    // A promise that was written is nothing that others could finish.
+    const isInDoubt = Boolean(answer.applied) && hasValue(next)
+    const inDoubt = (error: unknown) => Promise.reject(isInDoubt ? unanswered(this.#name, error, true) : error)
+    const seen = answer.applied === true ? { ...answer, row: next } : answer
+    const shown = isVouched(seen, vote) ? this.#seat.vote() : await this.#ask().catch(inDoubt)
+    if (shown?.id !== vote.id) throw unanswered(this.#name, new Error('It has lost its vote meanwhile'), isInDoubt)
+    if (answer.guardBody === undefined || answer.guardBody === vote.guard?.body) return answer
+    this.#seat.tell(`the quorum has to do without ${this.#name}: ${TWO_FACED}`)
+    throw unanswered(this.#name, new Error('It has answered without its identity'), isInDoubt)
   }
 
-  /** It may wait for a login that fails or hangs, while the request's connection is free again. */
-  #briefly(answer: Promise<void>): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>()
-    answer.then(resolve, () => resolve())
-    return promise.finally(this.#runtime.timer.after(SHARED_MS + 1, resolve))
+  /** The question leaves after this call. Those who come until then share it. @throws AlonceError */
+  #ask(): Promise<Vote> {
+    this.#next ??= this.#turn.then(() => {
+      this.#next = undefined
+      const answer = this.#seat.check()
+      const { promise, resolve } = Promise.withResolvers<unknown>()
+      answer.then(resolve, resolve)
+      this.#turn = promise.finally(this.#timer.after(PATIENCE_MS, () => resolve(undefined), 'background'))
+      return answer
+    })
+    return this.#next
   }
 }

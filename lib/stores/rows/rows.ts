@@ -29,7 +29,7 @@ export interface Rows {
   readonly isSynchronous?: boolean | undefined
   /** Names the server that has this key, if each has connections of its own: one that hangs then holds up no other. Must not throw. */
   shardOf?(key: string): string | undefined
-  load(key: string): Promise<Seen>
+  load(key: string, guard?: GuardKey): Promise<Seen>
   /**
    * Writes `next` if the row still has this version (`undefined`: if there is no row), and the database's own clock is not past its
    * `untilMs`. Clients keep requests while the database is away, and send them when nobody waits for them any more. A row that somebody's
@@ -74,6 +74,21 @@ export interface NextRow extends Row {
   readonly untilMs: number
   /** It is of work that has begun, such as a result or a renewal: a database that is short of room should take it before others. */
   readonly isBegun?: boolean | undefined
+  /** Only for rows whose `load` has told one. */
+  readonly guard?: Guard | undefined
+}
+
+/**
+ * Another row, by which a quorum tells a member from a database that has lost its data. Rows may ignore it. Otherwise they read it in the
+ * same atomic step as the key, and tell its `guardBody`.
+ */
+export interface GuardKey {
+  readonly key: string
+}
+
+export interface Guard extends GuardKey {
+  /** Unless the row has this body, the swap is refused. Never empty. */
+  readonly body: string
 }
 
 export interface Seen {
@@ -81,6 +96,8 @@ export interface Seen {
   readonly row: Row | undefined
   /** The database's own clock, in epoch milliseconds, at some time during the call. */
   readonly now: Interval
+  /** Empty if the guard's row is not there. `undefined`: there was no look for one. */
+  readonly guardBody?: string | undefined
 }
 
 export interface Swapped extends Seen {

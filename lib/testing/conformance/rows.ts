@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { DAY_MS, MAX_RETAIN_MS } from '../../records/time.ts'
 import { sleep, systemRuntime } from '../../runtime.ts'
-import type { NextRow, Rows } from '../../stores/rows/rows.ts'
+import type { Guard, NextRow, Rows } from '../../stores/rows/rows.ts'
 import type { ConformanceOptions } from './trial.ts'
 
 const { clock, random, timer } = systemRuntime
@@ -79,6 +79,31 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
   'keys that differ in any part are different rows': async ({ rows, key, row }) => {
     for (const other of [`a/${key}`, `b/${key}`, `b/${key}/c`, `b/${key}_c`])
       assert((await rows.swap(other, undefined, row(0))).applied, `${other} is taken for another key`)
+  },
+  'a guard is ignored, or nothing is written without it': async ({ rows, key, row }) => {
+    const guard = { key: `${key}/guard`, body: '{"id":"a b"}' }
+    await rows.swap(guard.key, undefined, row(0, { body: guard.body }))
+    // So a quorum finds out whether to send guards.
+    if ((await rows.load(guard.key, guard)).guardBody !== guard.body) return
+    const none = { ...guard, key: `${key}/none` }
+    assert.equal((await rows.load(key, none)).guardBody, '', 'The body of a guard that is not there must be empty.')
+    const outcomes: readonly (readonly [Guard, string, boolean])[] = [
+      [none, '', false],
+      [{ ...guard, body: '{"id":"a"}' }, guard.body, false],
+      [guard, guard.body, true],
+    ]
+    // Rows may send the swaps of one moment together.
+    for (const keys of [[key], [`${key}/a`, `${key}/b`]]) {
+      for (const n of [0, 1]) {
+        for (const [under, ...expected] of outcomes) {
+          const answers = await Promise.all(
+            keys.map((one) => rows.swap(one, n ? row(0).version : undefined, row(n, { guard: under }))),
+          )
+          for (const { guardBody, applied } of answers)
+            assert.deepEqual([guardBody, applied], expected, 'A swap must tell its guard, and be applied only with it.')
+        }
+      }
+    }
   },
   'a version is written as it is': async ({ rows, key, row, write }) => {
     const { version } = row(1000)

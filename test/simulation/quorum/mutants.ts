@@ -2,7 +2,7 @@ import type { Mutant } from '../../mutants/mutant.ts'
 
 const paxos = 'stores/quorum/paxos.ts'
 const store = 'stores/quorum/store.ts'
-const roster = 'stores/quorum/roster.ts'
+const voter = 'stores/quorum/voter.ts'
 const world = '../test/simulation/quorum/world.ts'
 
 /**
@@ -95,16 +95,16 @@ export const quorumMutants: readonly Mutant[] = [
     replace: 'if (!clock.known) await',
   },
   {
-    name: 'believes any member that it has no row',
-    file: roster,
-    find: ' || isBlank(seen)) await',
-    replace: ') await',
+    name: 'believes rows without guards that they have no row',
+    file: voter,
+    find: 'guardBody === undefined ? hasValue(row) :',
+    replace: 'guardBody === undefined ||',
   },
   {
-    name: 'lets an identity vouch for ever',
-    file: 'stores/quorum/voter.ts',
-    find: 'const FRESH_MS = 100',
-    replace: 'const FRESH_MS = Number.POSITIVE_INFINITY',
+    name: 'believes an answer that comes without the identity',
+    file: voter,
+    find: 'if (answer.guardBody === undefined || answer.guardBody === vote.guard?.body) return answer',
+    replace: 'return answer',
   },
   {
     name: 'a database that has lost its data is admitted at once',

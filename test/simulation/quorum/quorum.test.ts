@@ -34,6 +34,7 @@ describe('simulated quorums', () => {
       'crashes',
       'clients that were copied',
       'databases that lost their data',
+      'names that led to two databases',
     ])
       expect(totals[rare], rare).toBeGreaterThan(SEEDS / 100)
   })

@@ -16,8 +16,6 @@ const AGES = { keepMs: 1500, graceMs: 1200, ballotMs: 400 }
 const MAX_OFFSET_MS = 150
 /** A database that has lost its data is admitted after this time, when all that it had promised and accepted is forgotten. */
 const OUT_MS = AGES.keepMs + 2 * AGES.ballotMs
-/** Until it answers again, empty. An identity that it has shown before vouches for 100 ms. */
-const RESTART_MS = 101
 const REQUEST_TIMEOUT_MS = 100
 /** A value lasts so long by everybody's clock. */
 const SURE_MS = AGES.keepMs - AGES.ballotMs - 2 * MAX_OFFSET_MS
@@ -51,8 +49,11 @@ type Known = { readonly row: Row | undefined } | undefined
 interface Database {
   readonly name: string
   readonly rows: MemoryRows
+  readonly takesGuards: boolean
+  /** Its name leads to this one too, which is empty. */
+  stranger: MemoryRows | undefined
   downUntilMs: number
-  /** What was sent before is lost with its connections. */
+  /** Unless it takes guards, what was sent before is lost with its connections. */
   lostAtMs: number
 }
 
@@ -86,11 +87,12 @@ class QuorumWorld {
     this.#databases = Array.from({ length: this.#faults.happens(0.1) ? 5 : 3 }, (_, i) => {
       const offsetMs = this.#faults.between(-MAX_OFFSET_MS, MAX_OFFSET_MS)
       const rows = new MemoryRows(() => Math.floor(this.#scheduler.now + offsetMs), `db${i}`)
-      return { name: rows.name, rows, downUntilMs: 0, lostAtMs: 0 }
+      return { name: rows.name, rows, takesGuards: this.#faults.happens(0.7), stranger: undefined, downUntilMs: 0, lostAtMs: 0 }
     })
     for (const { rows } of this.#databases) this.#every([100, 1000], () => void rows.purge(100))
     this.#every([500, 4500], () => this.#stop(this.#faults.between(0, 1500)))
     if (this.#faults.happens(0.3)) this.#every([500, 4500], () => this.#loseData())
+    if (this.#faults.happens(0.1)) this.#every([500, 4500], () => this.#moveName())
   }
 
   get events(): number {
@@ -173,13 +175,14 @@ class QuorumWorld {
 
   /** The network between a client and a database: it loses, delays and repeats. */
   #wired(database: Database, process: SimulatedProcess): Rows {
-    const { name, rows } = database
-    const send = <A>(what: string, apply: () => Promise<A>): Promise<A> => {
+    const { name, takesGuards } = database
+    const send = <A>(what: string, apply: (rows: Rows) => Promise<A>): Promise<A> => {
       const answer = Promise.withResolvers<A>()
       const arrive = (isHeard: boolean, sentMs: number): void => {
-        if (this.#isDown(database) || (this.#emptied === database && sentMs < database.lostAtMs)) return
-        const applied = apply()
-        this.#trace(name, () => `${isHeard ? '' : 'a copy of '}${what}: ${JSON.stringify(rows.peek(KEY))}`)
+        if (this.#isDown(database) || (!takesGuards && this.#emptied === database && sentMs < database.lostAtMs)) return
+        const rows = database.stranger && this.#network.happens(0.3) ? database.stranger : database.rows
+        const applied = apply(rows)
+        this.#trace(rows.name, () => `${isHeard ? '' : 'a copy of '}${what}: ${JSON.stringify(rows.peek(KEY))}`)
         if (isHeard && !this.#network.happens(LOSS))
           this.#scheduler.after(this.#delayMs(), () => process.wake(() => answer.resolve(applied)))
       }
@@ -199,10 +202,10 @@ class QuorumWorld {
     }
     return {
       name,
-      load: (key) => send(`load ${key}`, () => rows.load(key)),
+      load: (key, guard) => send(`load ${key}`, (rows) => rows.load(key, takesGuards ? guard : undefined)),
       swap: (key, version, next) => {
         const what = `swap ${version} -> ${next.version} ${next.body.replace('\n', ' ')}`
-        const once = (): Promise<Swapped> => send(what, () => rows.swap(key, version, next))
+        const once = (): Promise<Swapped> => send(what, (rows) => rows.swap(key, version, next))
         return this.#network.happens(RESENDING) ? twice(once) : once()
       },
     }
@@ -224,10 +227,19 @@ class QuorumWorld {
     return database
   }
 
+  #isFounded = (): boolean => this.#databases.every(({ rows }) => rows.peek(IDENTITY_KEY)?.body.includes('roster'))
+
+  #moveName(): void {
+    const database = this.#faults.pick(this.#databases)
+    if (!(database.takesGuards && this.#isFounded()) || this.#databases.some(({ stranger }) => stranger)) return
+    database.stranger = new MemoryRows(() => Math.floor(this.#scheduler.now), `${database.name}'`)
+    this.#count('names that led to two databases')
+  }
+
+  /** It answers again at once. */
   #loseData(): void {
-    // Before that, the quorum is still being founded.
-    if (this.#emptied || !this.#databases.every(({ rows }) => rows.peek(IDENTITY_KEY)?.body.includes('roster'))) return
-    const database = this.#stop(RESTART_MS)
+    if (this.#emptied || !this.#isFounded()) return
+    const database = this.#stop(0)
     if (!database) return
     const identity = database.rows.peek(IDENTITY_KEY) as Row
     this.#emptied = database
