@@ -536,6 +536,15 @@ describe('keepMs', () => {
     expect(await first.pay('p')).toBe(1)
   })
 
+  test('O14 is chosen again by deleting the identities of a quorum that has no record yet', async () => {
+    const { world, database, start } = stage()
+    await world.run(start('abc').store.read(lockKey('none')))
+    const pay = () => start('abc', { keepMs: 30 * DAY_MS }).pay('p')
+    expect(await pay()).toMatchObject({ code: 'CONFIG_INVALID' })
+    for (const name of 'abc') database(name).delete('quorum')
+    expect([await pay(), await pay()]).toEqual([1, 1])
+  })
+
   test('V1 of two founders that differ in it, one gets all members, and the other none', async () => {
     const { world, network, start } = stage()
     network.tripMs = 5

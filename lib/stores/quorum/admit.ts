@@ -17,7 +17,7 @@ import {
   writeIdentity,
 } from './identity.ts'
 import { isRecordKey, isRegister } from './register.ts'
-import { type QuorumOptions, quorumOf } from './store.ts'
+import { checkQuorum, type QuorumOptions, quorumOf } from './store.ts'
 
 export interface AdmitOptions extends QuorumOptions {
   /** `keepMs` and two hours have passed since the loss. Needed if a member has no `list`: nothing is copied from it. Default: `false`. */
@@ -47,7 +47,7 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   const { hasWaited, pageRows = 20, onProgress, ...ofQuorum } = options
   wholeNumber('pageRows', pageRows, [1, 1000])
   callable('onProgress', onProgress)
-  quorumOf(members, ofQuorum) // refuses wrong options before the first request
+  checkQuorum(members, ofQuorum)
   const all = await Promise.all(members.map(identityOf))
   const roster = checkedRoster(all, options.keepMs)
   const emptied = all.filter((shown) => !isOn(roster, shown))

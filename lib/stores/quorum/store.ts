@@ -72,12 +72,17 @@ export function quorumRows(members: readonly Rows[], options: QuorumOptions = {}
   return quorumOf(members, options)
 }
 
-export function quorumOf(members: readonly Rows[], options: QuorumOptions): QuorumRows {
+/** @throws AlonceError `CONFIG_INVALID` */
+export function checkQuorum(members: readonly Rows[], options: QuorumOptions): void {
   refuseUnknown(options, 'quorumRows', ['keepMs', 'requestTimeoutMs', 'runtime'])
-  const { keepMs, requestTimeoutMs = 1000, runtime = systemRuntime } = options
-  wholeNumber('keepMs', keepMs, [2 * DAY_MS, 1000 * DAY_MS])
-  wholeNumber('requestTimeoutMs', requestTimeoutMs, [10, 60_000])
+  wholeNumber('keepMs', options.keepMs, [2 * DAY_MS, 1000 * DAY_MS])
+  wholeNumber('requestTimeoutMs', options.requestTimeoutMs, [10, 60_000])
   checkMembers(members)
+}
+
+export function quorumOf(members: readonly Rows[], options: QuorumOptions): QuorumRows {
+  checkQuorum(members, options)
+  const { keepMs, requestTimeoutMs = 1000, runtime = systemRuntime } = options
   const ages = { keepMs: keepMs ?? Number.POSITIVE_INFINITY, graceMs: DAY_MS, ballotMs: MAX_LATE_MS }
   const voters = identified(members, { keepMs, requestTimeoutMs, runtime, warn: emitWarning })
   const { members: spared, slowestMs } = sparingLaggards(voters.map(watched), requestTimeoutMs, runtime.clock)

@@ -72,6 +72,24 @@ describe.each(Object.entries(clients))('rows through %s', (_name, connect) => {
     return postgresRows({ client: connected.client, table: name })
   }
 
+  test('V1 of the swaps of one moment, each obeys its own guard, also in a batch', async () => {
+    const rows = await open()
+    await rows.swap('guard', undefined, { ...row(1), untilMs: EVER })
+    const [right, wrong] = [row(1).body, row(2).body]
+    const swaps = (round: string, bodies: readonly string[]) =>
+      Promise.all(
+        bodies.map(async (body, at) => {
+          const next = { ...row(1), untilMs: EVER, guard: { key: 'guard', body } }
+          const { applied, guardBody } = await rows.swap(`${round}${at}`, undefined, next)
+          return guardBody === right && applied
+        }),
+      )
+    expect(await swaps('a', [right, right])).toEqual([true, true])
+    expect(await swaps('b', [wrong, wrong])).toEqual([false, false])
+    expect(await swaps('c', [right, wrong])).toEqual([true, false])
+    expect(await swaps('d', [wrong, right])).toEqual([false, true])
+  })
+
   test('V1 let the event loop turn in a loop of calls: no lease would be renewed', async () => {
     const store = rowStore(await open())
     let hasTurned = false
