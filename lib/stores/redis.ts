@@ -92,7 +92,6 @@ const ifCrossSlot = (error: unknown) => (/CROSSSLOT/.test(String(error)) ? CROSS
 /** One string for each key, which Redis deletes by itself. */
 class RedisRows implements Rows {
   readonly name = 'redis'
-  readonly followsCaller = false
   declare readonly list?: NonNullable<Rows['list']>
   readonly #client: RedisOptions['client']
   readonly #connection: Connection
@@ -100,15 +99,20 @@ class RedisRows implements Rows {
   readonly #watchers: Watcher[] = []
   /** Of large rows, by key, while they are under way. */
   readonly #fetches = new Map<string, Promise<Seen>>()
-  /** In cluster mode, no script may look at a key and its guard. */
-  #hasSlots = false
+  /** In cluster mode, no script may look at a key and its guard. A plain client learns that from the server. */
+  #hasSlots: boolean
 
   constructor(client: RedisOptions['client'], prefix: string) {
     this.#client = client
     this.#connection = connection(client)
     this.#prefix = prefix
+    this.#hasSlots = 'nodes' in client
     // A cluster would list the keys of one shard.
-    if (!('nodes' in client)) this.list = (query) => this.#list(query)
+    if (!this.#hasSlots) this.list = (query) => this.#list(query)
+  }
+
+  get followsCaller(): boolean {
+    return false
   }
 
   /** A cluster has one for each shard. */

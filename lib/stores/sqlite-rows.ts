@@ -56,7 +56,6 @@ interface Columns {
 /** The connection must be its own: on a shared one, our transactions and the caller's would join, and take each other's writes back. */
 export class FileRows implements Rows {
   readonly name = 'sqlite'
-  readonly followsCaller = false
   readonly isSynchronous = true
   readonly #database: SqliteDatabase
   readonly #clock: Clock
@@ -74,6 +73,10 @@ export class FileRows implements Rows {
   constructor(database: SqliteDatabase, clock: Clock = systemClock) {
     this.#database = database
     this.#clock = clock
+  }
+
+  get followsCaller(): boolean {
+    return false
   }
 
   load(key: string, guard?: GuardKey): Promise<Seen> {

@@ -7,6 +7,7 @@ import { Redis } from 'ioredis'
 import pg from 'pg'
 import { describe, expect, it, onTestFinished, test } from 'vitest'
 import { postgresRows, postgresTable } from '../../lib/stores/postgres/store.ts'
+import { quorumRows } from '../../lib/stores/quorum/store.ts'
 import { redisRows } from '../../lib/stores/redis.ts'
 import type { Rows, Seen } from '../../lib/stores/rows/rows.ts'
 import { sqliteRows } from '../../lib/stores/sqlite.ts'
@@ -37,6 +38,17 @@ rowsConformance('SQLite', onSqlite, { describe, it })
 // These need their servers.
 rowsConformance('Redis', onRedis, { describe: describe.skipIf(serverMissing('redis')), it })
 rowsConformance('PostgreSQL', onPostgres, { describe: describe.skipIf(serverMissing('postgres')), it })
+
+test.for([
+  ['SQLite', onSqlite, undefined],
+  ['Redis', onRedis, serverMissing('redis')],
+  ['PostgreSQL', onPostgres, serverMissing('postgres')],
+  ['a quorum', () => quorumRows([onSqlite(), onSqlite(), onSqlite()]), undefined],
+] as const)('V1 a spread of %s does not say that all callers reach the same rows', async ([, open, missing], { skip }) => {
+  skip(missing !== undefined, missing)
+  const own = await open()
+  expect([own.followsCaller, { ...own }.followsCaller]).toEqual([false, undefined])
+})
 
 // The suite lets rows ignore guards. Ours must not.
 test.for([
@@ -168,6 +180,11 @@ test.each<[string, string, Rows]>([
         guardBody: (await rows.load(key, guard)).guardBody,
       }),
     },
+  ],
+  [
+    'a list that shows keys as they are stored',
+    'a list',
+    { ...keyedBy((key) => `eu:${key}`), list: (query) => rows.list(query) },
   ],
   ['an upsert', 'a row that is gone', swapping((key, version, next) => rows.swap(key, rows.peek(key) && version, next))],
   ['a purge that does not look again', 'a purge', purgingByKeys()],

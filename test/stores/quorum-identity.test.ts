@@ -324,6 +324,30 @@ test('a wrapper may change the keys of a member, and pass the guard on as it is'
   expect([await pay(), await pay()]).toEqual([2, 2])
 })
 
+test.each(['fails', 'refuses without a reason'])(
+  'a member that %s for a minute is told of, and again after it was well',
+  async (how) => {
+    const { world, database, start } = stage()
+    const { pay } = start('abc')
+    const c = database('c')
+    const refuse: Rows['swap'] = async (key, _version, { guard }) => ({ ...(await c.load(key, guard)), applied: false })
+    const fail = () => Promise.reject(unanswered('c', new Error('OOM'), false))
+    const told: number[] = []
+    for (const round of 'pq') {
+      await pay(round)
+      const swap = vi.spyOn(c, 'swap').mockImplementation(how === 'fails' ? fail : refuse)
+      for (const step of [0, 1, 2, 3]) {
+        await pay(round + step)
+        told.push(vi.mocked(process.emitWarning).mock.calls.length)
+        await world.advance(35_000)
+      }
+      swap.mockRestore()
+    }
+    expect(told).toEqual([0, 0, 1, 1, 1, 1, 2, 2])
+    expect(process.emitWarning).toHaveBeenLastCalledWith(expect.stringContaining('member 3 (c) has taken no write for a minute'))
+  },
+)
+
 describe('a wrong list of members', () => {
   test('V1 a member of another quorum has no vote, and its records stay as they are', async () => {
     const { database, network, start, paidWithoutB } = stage()
@@ -659,6 +683,25 @@ describe('admitMembers', () => {
     const admitting = admitMembers(members('xbc'), { runtime: world.client(), onProgress })
     await expect(world.run(admitting)).rejects.toMatchObject(refusal('STORE_NOT_FOUND', 'Member 3 has lost'))
     expect((await identityOf(database('x'))).id).toBeUndefined()
+  })
+
+  test.each([
+    ['behind a prefix, beside another quorum', (key: string) => `shop:${key}`],
+    ['with a word within', (key: string) => key.replace('/', '/shop/')],
+  ])('V1 does not believe a list that shows keys %s', async (how, stored) => {
+    const { world, members, start } = stage()
+    const wrapped = (names: string) =>
+      members(names).map(
+        (rows): Rows => ({
+          ...rows,
+          load: (key) => rows.load(stored(key)),
+          swap: (key, ...swap) => rows.swap(stored(key), ...swap),
+        }),
+      )
+    if (how.includes('beside')) await start('abc').pay('other')
+    await start(wrapped('abc')).pay('p')
+    const admitting = admitMembers(wrapped('xbc'), { runtime: world.client() })
+    await expect(world.run(admitting)).rejects.toMatchObject(refusal('CONFIG_INVALID', 'must list the rows that they load'))
   })
 
   test('O14 does not believe a list that misses rows', async () => {

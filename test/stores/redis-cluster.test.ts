@@ -74,17 +74,26 @@ test.skipIf(missing)('the Cluster of ioredis spreads records over its primaries,
   for (const { admin } of [first, second]) expect(await admin.keys('spread:*')).not.toEqual([])
 })
 
-test.skipIf(missing)('V1 a cluster votes in a quorum, though no script may look at a key and its guard', async () => {
-  await clusterStore('member:')
-  const client = new Cluster([first.server.url], { slotsRefreshTimeout: PATIENT.requestTimeoutMs })
-  onTestFinished(() => client.disconnect())
-  const [kept, emptied] = [new MemoryRows(Date.now), new MemoryRows(Date.now)]
-  const store = quorumStore([redisRows({ client, prefix: 'member:' }), kept, emptied], PATIENT)
-  const charged: string[] = []
-  await pay(store, 'earlier', [])
-  emptied.lose()
-  for (const key of [...ORDERS, ...ORDERS]) await pay(store, key, charged)
-  expect(charged).toEqual(ORDERS)
+test.skipIf(missing).each([false, true])(
+  'V1 a cluster votes in a quorum without guards; pipelining: %s',
+  async (enableAutoPipelining) => {
+    await clusterStore('member:')
+    const client = new Cluster([first.server.url], { enableAutoPipelining, slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+    onTestFinished(() => client.disconnect())
+    const [kept, emptied] = [new MemoryRows(Date.now), new MemoryRows(Date.now)]
+    const store = quorumStore([redisRows({ client, prefix: `member:${enableAutoPipelining}:` }), kept, emptied], PATIENT)
+    const charged: string[] = []
+    await pay(store, 'earlier', [])
+    emptied.lose()
+    for (const key of [...ORDERS, ...ORDERS]) await pay(store, key, charged)
+    expect(charged).toEqual(ORDERS)
+  },
+)
+
+test.skipIf(missing)('a plain client leaves the guard out once the server has said CROSSSLOT', async () => {
+  await clusterStore('plain:')
+  const rows = redisRows({ client: first.admin, prefix: 'plain:' })
+  expect(await rows.load('{b}', { key: '{c}' })).toEqual({ row: undefined, now: expect.anything(), applied: false })
 })
 
 test.skipIf(missing)('doctor finds no error on either primary, and says which client a cluster needs', async () => {

@@ -71,7 +71,6 @@ const isSame = (a: Guard | undefined, b: Guard | undefined): boolean => a?.key =
 
 class PostgresRows implements Rows {
   readonly name = 'postgres'
-  readonly followsCaller: boolean
   readonly isSynchronous: boolean
   readonly #client: PostgresClient
   readonly #hidesTransactions: boolean
@@ -85,13 +84,16 @@ class PostgresRows implements Rows {
   constructor(client: PostgresClient, sql: Statements) {
     this.#client = client
     this.#ask = askOf(client)
-    this.followsCaller = !takesBatches(client)
     this.isSynchronous = isPglite(client)
     this.#hidesTransactions = hidesTransactions(client)
     this.#sql = sql
     // Apart: an insert may have to wait, and must not keep the rows of updates locked meanwhile.
     const of = (kind: Write) => new Batches((swaps: readonly Swap[]) => this.#write(kind, swaps), systemDefer)
     this.#batches = takesBatches(client) ? { insert: of('insert'), update: of('update') } : undefined
+  }
+
+  get followsCaller(): boolean {
+    return !this.#batches
   }
 
   get queue(): object | undefined {

@@ -1,12 +1,13 @@
 import { callable, flag, refuseUnknown, wholeNumber } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
-import { type Rows, unanswered } from '../rows/rows.ts'
+import { type ListedRows, type Rows, unanswered } from '../rows/rows.ts'
 import { sampleOf } from './found.ts'
 import {
   countOn,
   IDENTITY_KEY,
   identityOf,
+  idIn,
   isOn,
   notOnRoster,
   type Roster,
@@ -68,8 +69,9 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
     ofQuorum,
   )
   let rows = 0
-  for (const { member } of others) {
-    for await (const keys of keysOf(member, pageRows)) {
+  for (const shown of others) {
+    const { member } = shown
+    for await (const keys of keysOf(shown, pageRows)) {
       await Promise.all(keys.map((key) => quorum.repair(key).catch((error) => Promise.reject(naming(key, error)))))
       rows += keys.length
       callHook('onProgress', () => onProgress?.(rows))
@@ -121,25 +123,37 @@ function checkedRoster(all: readonly Shown[], keepMs: number | undefined): Roste
   return roster
 }
 
-async function* keysOf(member: Rows, most: number): AsyncGenerator<readonly string[]> {
+async function* keysOf({ member, id }: Shown, most: number): AsyncGenerator<readonly string[]> {
   if (!member.list) return
   let from: string | undefined
   // Under the prefix `shop:`, Redis lists the rows of `shop:eu:` too. Another quorum has its own identity there.
-  const [withIdentity, withRecords] = [new Set<string>(), new Set<string>()]
+  const [identities, withRecords] = [new Map<string, string>(), new Set<string>()]
   do {
     const { rows, next } = await member.list({ prefix: '', from, most })
     for (const row of rows) {
       if (isRegister(row)) withRecords.add(prefixOf(row.key))
-      else if (row.key.endsWith(IDENTITY_KEY)) withIdentity.add(row.key.slice(0, -IDENTITY_KEY.length))
+      else if (row.key.endsWith(IDENTITY_KEY)) identities.set(row.key.slice(0, -IDENTITY_KEY.length), row.body)
     }
-    yield rows.map(({ key }) => key).filter(isRecordKey)
+    const records = rows.filter(({ key }) => isRecordKey(key))
+    await Promise.all(records.map((row) => assertLoads(member, row)))
+    yield records.map(({ key }) => key)
     from = next
   } while (from !== undefined)
   // As behind a wrapper that hides a client's prefix.
-  if (!withIdentity.has(''))
-    throw configInvalid('members', `must list the rows that they load: ${member.name} has left out "${IDENTITY_KEY}".`)
-  if (!withRecords.isSubsetOf(withIdentity))
+  if (idIn(identities.get('')) !== id) throw listsOthers(`${member.name} has left out "${IDENTITY_KEY}"`)
+  if (!withRecords.isSubsetOf(identities))
     throw configInvalid('members', 'have rows that would not be copied. Put a prefix on each member, not around the quorum.')
 }
+
+/** A wrapper may change keys, and list them as they are stored. The repair would then find nothing, and end well. */
+async function assertLoads(
+  member: Rows,
+  { key, purgeAtMs = Number.POSITIVE_INFINITY }: ListedRows['rows'][number],
+): Promise<void> {
+  const { row, now } = await member.load(key)
+  if (!row && purgeAtMs > now.latest) throw listsOthers(`${member.name} does not find "${key}"`)
+}
+
+const listsOthers = (sign: string): AlonceError => configInvalid('members', `must list the rows that they load: ${sign}.`)
 
 const prefixOf = (key: string): string => key.replace(/(lock|once)\/.*/s, '')

@@ -68,6 +68,8 @@ function parsed(text: string): { readonly id?: unknown; readonly roster?: unknow
   }
 }
 
+export const idIn = (body: string | undefined): unknown => parsed(String(body)).id
+
 export const isOn = (roster: Roster, shown: Shown): shown is Shown & Identity =>
   shown.id !== undefined && roster.ids.includes(shown.id) && JSON.stringify(shown.roster ?? roster) === JSON.stringify(roster)
 

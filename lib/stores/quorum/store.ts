@@ -18,11 +18,11 @@ import {
 } from '../rows/rows.ts'
 import { type Observation, readClock, ServerClock } from '../server-clock.ts'
 import type { Store } from '../store.ts'
-import { isFault } from './hear.ts'
 import { sparingLaggards } from './laggards.ts'
 import { Proposer, type Quorum } from './paxos.ts'
 import { isRecordKey } from './register.ts'
 import { identified } from './roster.ts'
+import { watched } from './watched.ts'
 
 export interface QuorumOptions {
   /**
@@ -85,21 +85,9 @@ export function quorumOf(members: readonly Rows[], options: QuorumOptions): Quor
   const { keepMs, requestTimeoutMs = 1000, runtime = systemRuntime } = options
   const ages = { keepMs: keepMs ?? Number.POSITIVE_INFINITY, graceMs: DAY_MS, ballotMs: MAX_LATE_MS }
   const voters = identified(members, { keepMs, requestTimeoutMs, runtime, warn: emitWarning })
-  const { members: spared, slowestMs } = sparingLaggards(voters.map(watched), requestTimeoutMs, runtime.clock)
-  return new QuorumRows(spared, { requestTimeoutMs, runtime, ages }, slowestMs)
-}
-
-/** The others hide that a member is misconfigured, until one of them fails too: so this is said once. */
-function watched(member: Rows): Rows {
-  let isTold = false
-  const tell = (error: unknown): never => {
-    if (isFault(error) && !isTold) {
-      isTold = true
-      emitWarning(`alonce: the quorum has to do without ${member.name}: ${error.message}`)
-    }
-    throw error
-  }
-  return { ...member, load: (key) => member.load(key).catch(tell), swap: (...swap) => member.swap(...swap).catch(tell) }
+  const { members: spared, slowestMs } = sparingLaggards(voters, requestTimeoutMs, runtime.clock)
+  const told = spared.map((member, seat) => watched(member, seat, runtime.clock))
+  return new QuorumRows(told, { requestTimeoutMs, runtime, ages }, slowestMs)
 }
 
 function checkMembers(members: readonly Rows[]): void {
@@ -159,7 +147,6 @@ export class QuorumRows implements Rows {
   readonly maxBodyBytes: number
   readonly maxResultBytes: number
   readonly maxRetainMs: number
-  readonly followsCaller = false
   readonly isSynchronous: boolean
   readonly queue: object | undefined
   readonly #quorum: Quorum & { readonly clock: MajorityClock }
@@ -185,6 +172,10 @@ export class QuorumRows implements Rows {
     // A row stays a day longer than its result. The second day keeps `swap` from taking a begin and refusing its completion.
     this.maxRetainMs = options.ages.keepMs - 2 * DAY_MS
     this.#quorum = { ...options, name: this.name, members, majority, clock: new MajorityClock(options.runtime.clock, 1) }
+  }
+
+  get followsCaller(): boolean {
+    return false
   }
 
   watch(watcher: Watcher): void {

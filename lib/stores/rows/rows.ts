@@ -22,7 +22,8 @@ export interface Rows {
   readonly queue?: object | undefined
   /**
    * The client may choose its database by who calls it: what one caller has seen then says nothing to another. `false` saves a request
-   * for each lock; if that is wrong, a lock gets two holders. Default: `true`.
+   * for each lock; if that is wrong, a lock gets two holders. Default: `true`. Ours have it as a getter, which a spread leaves
+   * behind: the wrapper may choose keys by its caller.
    */
   readonly followsCaller?: boolean | undefined
   /** It answers without a turn of the event loop. The store then adds one: in a loop of calls, no lease would be renewed. */

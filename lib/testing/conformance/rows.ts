@@ -105,6 +105,20 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
       }
     }
   },
+  'a list tells the keys that were written, page by page': async ({ rows, key, row }) => {
+    if (!rows.list) return
+    const keys = ['a', 'b', 'c'.repeat(200)].map((end) => `${key}/${end}`)
+    for (const one of [...keys, `${key}-other`]) await rows.swap(one, undefined, row(0))
+    const listed = new Set<string>()
+    let from: string | undefined
+    // Redis goes through the keys of others too.
+    for (let most = 1; most === 1 || from !== undefined; most = Math.min(2 * most, 1000)) {
+      const page = await rows.list({ prefix: `${key}/`, from, most })
+      for (const one of page.rows) listed.add(one.key)
+      from = page.next
+    }
+    assert.deepEqual([...listed].sort(), keys)
+  },
   'a version is written as it is': async ({ rows, key, row, write }) => {
     const { version } = row(1000)
     await write(0)
