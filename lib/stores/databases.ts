@@ -1,4 +1,5 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
+import { systemClock } from '../runtime.ts'
 import type { DatabaseAddress, QuorumAddress } from './address.ts'
 import { type Connected, notInstalled } from './clients/connected.ts'
 import { withPg, withPostgres } from './clients/postgres.ts'
@@ -77,10 +78,15 @@ async function openQuorum(
     if (!isAlonceError(cause) || cause.option !== 'path') throw cause
     throw new AlonceError(cause.code, `${cause.message} ${EMPTIED}`, { option: 'path', cause })
   })
-  const all = members.map(({ rows }) => rows)
+  const { reopened } = await import('./quorum/reopened.ts')
   const { requestTimeoutMs, runtime } = options
+  const voters = members.map((member, seat) => {
+    const open = () => openDatabase(addresses[seat] as DatabaseAddress, options)
+    return member.kind === 'sqlite' ? member : reopened(member, open, runtime?.clock ?? systemClock)
+  })
+  const all = voters.map(({ rows }) => rows)
   const close = async (): Promise<void> => {
-    await Promise.all(members.map((member) => member.close()))
+    await Promise.all(voters.map((voter) => voter.close()))
   }
   const rows = quorumRows(all, { requestTimeoutMs, runtime, keepMs })
   return { kind, name, members, keepMs, rows, store: quorumStore(all, { ...options, keepMs }), close }

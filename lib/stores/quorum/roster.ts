@@ -96,7 +96,8 @@ class RollCall {
 
   /** @throws AlonceError unless it has a vote */
   async check(seat: number): Promise<Vote> {
-    const { name } = this.#members[seat] as Rows
+    const member = this.#members[seat] as Rows
+    const { name } = member
     const verdict = await this.#verdictOn(seat).catch((error: unknown) => {
       this.#silent.add(seat)
       throw error
@@ -105,6 +106,7 @@ class RollCall {
     const judged = isVote(verdict) ? this.#unlessTaken(verdict, seat) : verdict
     this.#verdicts[seat] = judged
     if (isVote(judged)) return judged
+    member.reconnect?.()
     if (this.#verdicts.filter((one) => isAlonceError(one)).length > this.#members.length - this.#majority) throw judged
     // As a member that is away: a fault would end waits and elections, when a second one is away for a moment.
     this.#tell(`the quorum has to do without ${name}: ${judged.message}`)

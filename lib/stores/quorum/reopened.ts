@@ -1,0 +1,54 @@
+import type { Clock } from '../../runtime.ts'
+import type { Rows, Watcher } from '../rows/rows.ts'
+
+interface Opened {
+  readonly rows: Rows
+  close(): Promise<void>
+}
+
+/** Between two new clients, in milliseconds. A member that has lost its data has no vote for hours. */
+const PAUSE_MS = 5000
+
+const ignore = (): void => undefined
+
+/** A connection outlives the name that has led to it. So these rows take a new client when the quorum asks for one. */
+export function reopened(first: Opened, open: () => Promise<Opened>, clock: Clock): Opened {
+  const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue, purge } = first.rows
+  const watchers: Watcher[] = []
+  let current = first
+  let changed = Promise.resolve()
+  let openAtMs = Number.NEGATIVE_INFINITY
+  async function change(): Promise<void> {
+    const former = current
+    current = await open()
+    for (const watcher of watchers) current.rows.watch?.(watcher)
+    // Commands use the first one's client by itself.
+    if (former !== first) await former.close()
+  }
+  const rows: Rows = {
+    name,
+    maxBodyBytes,
+    maxResultBytes,
+    isSynchronous,
+    queue,
+    load: (key, guard) => current.rows.load(key, guard),
+    swap: (key, version, next) => current.rows.swap(key, version, next),
+    list: (query) => (current.rows as Required<Rows>).list(query),
+    ...(purge && { purge: (most: number) => (current.rows as Required<Rows>).purge(most) }),
+    watch(watcher) {
+      watchers.push(watcher)
+      current.rows.watch?.(watcher)
+    },
+    reconnect() {
+      if (clock.monotonic() < openAtMs) return
+      openAtMs = clock.monotonic() + PAUSE_MS
+      changed = changed.then(change).catch(ignore)
+    },
+  }
+  async function close(): Promise<void> {
+    openAtMs = Number.POSITIVE_INFINITY
+    await changed
+    await Promise.all([...new Set([first, current])].map((one) => one.close()))
+  }
+  return { rows, close }
+}
