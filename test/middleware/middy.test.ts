@@ -6,6 +6,7 @@ import { memoryStore } from 'alonce/memory'
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import { describe, expect, test, vi } from 'vitest'
 import { majors } from '../scenarios/middy/stage.ts'
+import { World } from '../support/world.ts'
 
 const store = memoryStore()
 const once = { store, operation: 'charge', key: (event: { id: string }) => event.id }
@@ -185,4 +186,21 @@ test('I32 a middleware’s work is done again if a later one answers early', asy
     .before(() => 'from the cache')
   for (const _copy of [1, 2]) await handler({}, { getRemainingTimeInMillis: () => 30_000 } as never)
   expect(credits).toBe(2)
+})
+
+test('I32 when an `after` answers, an outer operation stores the outcome that counts for the inner one', async () => {
+  const world = new World()
+  const options = { store: memoryStore({ runtime: world.client() }), onEvent: () => undefined }
+  const slow = Promise.withResolvers<string>()
+  const outcomes = [slow.promise, 'paid']
+  const handler = middy(async () => outcomes.shift(), aloncePlugin({ timeoutEarlyInMillis: 0 }))
+    .use(idempotent({ ...options, operation: 'message', key: (id: string) => id }))
+    .use(idempotent({ ...options, operation: 'payment', key: () => 1, timeoutMs: 1000, leaseMs: 1000 }))
+    .after(({ response }) => response)
+  const call = (id: string) => handler(id, {} as never)
+  const first = call('a')
+  await world.advance(5000)
+  expect(await call('b')).toBe('paid')
+  slow.resolve('declined')
+  expect([await first, await call('a')]).toEqual(['declined', 'paid'])
 })

@@ -152,16 +152,27 @@ export async function endThrown(request: MiddyRequest, by: symbol): Promise<void
   }
 }
 
-/** Ends whatever is left, the last taken first. Each is ended, whatever happens to another. */
-export async function endAll(request: MiddyRequest, ending: Ending): Promise<void> {
+/**
+ * Ends whatever is left, the last taken first. Each is ended, whatever happens to another. As within a wrapper, the outer one gets what has
+ * come of the inner one: its failure, or a newer attempt's outcome.
+ *
+ * @returns the response
+ */
+export async function endAll(request: MiddyRequest, ending: Ending): Promise<unknown> {
   const failures: unknown[] = []
   const { taken } = registryOf(request)
+  let current = ending
   for (let last = taken.pop(); last; last = taken.pop()) {
-    // As within a wrapper: what the inner one could not keep is no result for the outer one.
-    const isSpoilt = ending.as === 'returned' && failures.length > 0
-    await last.end(isSpoilt ? { as: 'threw', error: failures[0] } : ending).catch((error: unknown) => failures.push(error))
+    try {
+      const value = await last.end(current)
+      if (current.as === 'returned') current = { as: 'returned', value }
+    } catch (error) {
+      failures.push(error)
+      if (current.as === 'returned') current = { as: 'threw', error }
+    }
   }
   if (failures.length > 0) throw failures[0]
+  return current.as === 'returned' ? current.value : undefined
 }
 
 /**
@@ -169,8 +180,7 @@ export async function endAll(request: MiddyRequest, ending: Ending): Promise<voi
  * result of a replay, or given back.
  */
 export async function answerEarly(request: MiddyRequest, ending: Ending): Promise<void> {
-  const value = ending.as === 'returned' ? ending.value : undefined
-  await endAll(request, ending)
+  const value = await endAll(request, ending)
   await cleanUpPowertools(request)
   // Not by returning it: `undefined` is an answer too.
   request.earlyResponse = value
