@@ -204,7 +204,9 @@ class RedisRows implements Rows {
    * and answers come in order. So it has ended by now, or the client has lost it and may never say so.
    */
   async #large({ key, guard }: Place, { version, ...told }: Told, ahead: Promise<Seen> | undefined): Promise<Answer> {
-    const rowOf = (copy: Promise<Seen | undefined>) => copy.then((seen) => seen?.row).catch(() => undefined)
+    // A pool may lead to two members of a quorum, whose rows have equal versions.
+    const rowOf = (copy: Promise<Seen | undefined>) =>
+      copy.then((seen) => (seen?.guardBody === told.guardBody ? seen?.row : undefined)).catch(() => undefined)
     const turn = () => new Promise<undefined>((resolve) => void systemDefer(() => resolve(undefined)))
     const current = this.#fetches.get(key)
     let row = ahead && (await rowOf(Promise.race([ahead, turn()])))

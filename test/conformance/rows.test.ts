@@ -209,3 +209,23 @@ test.each<[string, Rows]>([
 ])('it passes rows that tell %s', async (_what, honest) => {
   expect(await failuresOf(honest)).toEqual([])
 })
+
+test.skipIf(serverMissing('redis'))('V1 Redis shares no large row between two servers that one pool leads to', async () => {
+  const redis = new Redis(serverUrl('redis'))
+  onTestFinished(() => redis.disconnect())
+  const servers = [`${randomUUID()}:`, `${randomUUID()}:`]
+  const row = { version: Date.now(), purgeAtMs: undefined, untilMs: EVER }
+  for (const prefix of servers) {
+    const own = redisRows({ client: redis, prefix })
+    await own.swap('guard', undefined, { ...row, body: prefix })
+    await own.swap('k', undefined, { ...row, body: prefix.repeat(2000) })
+  }
+  let turn = 0
+  const sendCommand = ([command = '', ...parts]: string[]) => {
+    const prefix = servers[turn++ % 2] as string
+    return redis.call(command, ...parts.map((part) => part.replace(/^pool:/, prefix)))
+  }
+  const pooled = redisRows({ client: { sendCommand }, prefix: 'pool:' })
+  const seen = await Promise.all(servers.map(() => pooled.load('k', { key: 'guard' })))
+  expect(seen.map((one) => one.row?.body.slice(0, 37))).toEqual(seen.map(({ guardBody }) => guardBody))
+})

@@ -52,7 +52,7 @@ export interface Rows {
    * @throws AlonceError `CONFIG_INVALID` for what is no client
    */
   within?(client: object): RowsWithin
-  /** All rows, page by page, in any order, each at least once: for `alonce ls`. */
+  /** All rows, page by page, in any order, each at least once: for `alonce ls`. `admitMembers` loses what it leaves out. */
   list?(query: ListRows): Promise<ListedRows>
 }
 
