@@ -560,6 +560,48 @@ describe('keepMs', () => {
     expect(await first.pay('p')).toBe(1)
   })
 
+  test('I8 behind a wrapper that hides it, no work begins whose result would be refused', async () => {
+    const { world, network, members } = stage()
+    network.tripMs = 3
+    const quorum = quorumRows(members('abc'), { keepMs: 3 * DAY_MS, runtime: world.client() })
+    const wrapped: Rows = { name: 'wrapped', load: (key) => quorum.load(key), swap: (...swap) => quorum.swap(...swap) }
+    const store = rowStore(wrapped, { runtime: world.client() })
+    const charges: number[] = []
+    // From what is too long down to what is kept.
+    for (const lessMs of [0, 1, 2, 5, 10, 100, 2 * 3_600_000]) {
+      const charge = vi.fn(() => sleep(store.runtime.timer, 50))
+      const options = { store, operation: 'pay', key: lessMs, retainMs: 2 * DAY_MS - lessMs, onEvent: () => undefined }
+      for (const _ of ['first', 'duplicate']) {
+        await world.run(withIdempotency(options, charge).catch(() => undefined))
+        await world.advance(120_000)
+      }
+      charges.push(charge.mock.calls.length)
+    }
+    expect(charges).toEqual([0, 0, 0, 0, 0, 0, 1])
+  })
+
+  test.each([
+    ['a shared lock', 4, { mode: 'shared' }],
+    ['a permit', 4, { limit: 2 }],
+    ['a lease of a day', 3, { leaseMs: DAY_MS }],
+  ] as const)('%s needs %i days of it', async (_what, days, options) => {
+    const { world, start } = stage()
+    const take = (names: string, keepMs: number) =>
+      world.run(withLock({ store: start(names, { keepMs }).store, key: 'k', ...options }, () => 'ran'))
+    await expect(take('abc', (days - 1) * DAY_MS)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'keepMs' })
+    expect(await take('xyz', days * DAY_MS)).toBe('ran')
+  })
+
+  test('a key that was forgotten runs again with 402 days of it', async () => {
+    const { world, start } = stage()
+    const { store, pay } = start('abc', { keepMs: 402 * DAY_MS })
+    await pay('p')
+    const key = onceKey('pay', { key: 'p' })
+    const { fence } = (await world.run(store.read(key))) ?? expect.unreachable()
+    await world.run(store.execute({ type: 'once.forget', key, owner: 'operator', fence }))
+    expect([await pay('p'), await pay('p')]).toEqual([2, 2])
+  })
+
   test('O14 is chosen again by deleting the identities of a quorum that has no record yet', async () => {
     const { world, database, start } = stage()
     await world.run(start('abc').store.read(lockKey('none')))
@@ -702,6 +744,19 @@ describe('admitMembers', () => {
     await start(wrapped('abc')).pay('p')
     const admitting = admitMembers(wrapped('xbc'), { runtime: world.client() })
     await expect(world.run(admitting)).rejects.toMatchObject(refusal('CONFIG_INVALID', 'must list the rows that they load'))
+  })
+
+  test('O14 goes on if a row that it has listed is purged before it is loaded', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    const keepMs = 3 * DAY_MS
+    await paidWithoutB('abc', { keepMs })
+    await world.advance(keepMs + 2 * DAY_MS)
+    const c = database('c')
+    const list = c.list.bind(c)
+    const purged: number[] = []
+    vi.spyOn(c, 'list').mockImplementation((query) => list(query).finally(async () => purged.push(await c.purge(100))))
+    const admitted = await world.run(admitMembers(members('xbc'), { keepMs, runtime: world.client() }))
+    expect([admitted.members, purged]).toEqual([[1], [2]])
   })
 
   test('O14 does not believe a list that misses rows', async () => {

@@ -1,14 +1,17 @@
-import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
+import { afterEach, expect, type Mock, onTestFinished, test, vi } from 'vitest'
 import { lockKey } from '../../lib/records/key.ts'
 import { systemRuntime } from '../../lib/runtime.ts'
 import { withPg } from '../../lib/stores/clients/postgres.ts'
 import { askOf } from '../../lib/stores/postgres/client.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
+import { reopened } from '../../lib/stores/quorum/reopened.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { type Server, startPostgres, startRedis } from '../../scripts/servers.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
 import { PATIENCE_MS, PATIENT } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
 import { silentNetwork } from '../support/silent-network.ts'
+import { World } from '../support/world.ts'
 
 afterEach(() => vi.restoreAllMocks())
 
@@ -20,6 +23,28 @@ async function started(kind: 'redis' | 'postgres'): Promise<Server> {
   await askOf(client)(postgresTable(), []).finally(close)
   return server
 }
+
+test('a member without a vote gets a new client every five seconds, and all are closed in the end', async () => {
+  const world = new World()
+  const closes: Mock[] = []
+  const open = vi.fn(async () => {
+    const close = vi.fn(async () => undefined)
+    closes.push(close)
+    return { rows: new MemoryRows(() => world.now), close }
+  })
+  const { rows, close } = reopened(await open(), open, world.client().clock)
+  open.mockRejectedValueOnce(new Error('too many open files'))
+  for (let second = 0; second < 18; second++) {
+    rows.reconnect?.()
+    await world.advance(1000)
+  }
+  await close()
+  await world.advance(60_000)
+  rows.reconnect?.()
+  await world.advance(0)
+  // The first client, one that has failed, and three more.
+  expect([open.mock.calls.length, closes.map(({ mock }) => mock.calls.length)]).toEqual([5, [1, 1, 1, 1]])
+})
 
 test.skipIf(serverMissing('redis') ?? serverMissing('postgres')).each(['redis', 'postgres'] as const)(
   'V1 openStore leaves a %s that a member’s name has led to by mistake',

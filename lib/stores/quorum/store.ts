@@ -9,7 +9,7 @@ import {
   type ListRows,
   MAX_LATE_MS,
   MIN_CHARS_PER_MS,
-  type Row,
+  type NextRow,
   type Rows,
   type Seen,
   type Swapped,
@@ -169,7 +169,7 @@ export class QuorumRows implements Rows {
     this.maxBodyBytes = ofMajority('maxBodyBytes') - HEAD_BYTES
     // What a majority can get within a round, as Base64: what one member has accepted, every later round must take to the others first.
     this.maxResultBytes = Math.min(ofMajority('maxResultBytes'), Math.floor(options.requestTimeoutMs * MIN_CHARS_PER_MS * 0.75))
-    // A row stays a day longer than its result. The second day keeps `swap` from taking a begin and refusing its completion.
+    // A row stays a day longer than its result. The second day holds the margin of `swap`.
     this.maxRetainMs = options.ages.keepMs - 2 * DAY_MS
     this.#quorum = { ...options, name: this.name, members, majority, clock: new MajorityClock(options.runtime.clock, 1) }
   }
@@ -198,7 +198,7 @@ export class QuorumRows implements Rows {
   }
 
   /** Nothing keeps a request on its way to us, so `untilMs` is over only when the caller's own time is. */
-  async swap(key: string, version: number | undefined, next: Row): Promise<Swapped> {
+  async swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
     const { runtime, clock, ages } = this.#quorum
     const since = readClock(runtime.clock)
     // Two changes at once must not share a proposer.
@@ -207,7 +207,9 @@ export class QuorumRows implements Rows {
     // A ballot is a time: neither of our clocks may lead it far astray.
     if (clock.ageMs(since) > ages.ballotMs / 4) await proposer.read()
     const { latest } = clock.read()
-    if ((next.purgeAtMs ?? Number.POSITIVE_INFINITY) > latest + ages.keepMs)
+    // Clocks are known only roughly: work that begins at the very limit could have its result refused.
+    const marginMs = next.isBegun === false ? ages.ballotMs : 0
+    if ((next.purgeAtMs ?? Number.POSITIVE_INFINITY) + marginMs > latest + ages.keepMs)
       throw configInvalid('keepMs', 'of the quorum is shorter than this record is to be kept.')
     if (version === undefined && next.version < latest - ages.ballotMs) return { ...(await this.load(key)), applied: false }
     return this.#remember(key, proposer, await proposer.change({ version, next }, since))
