@@ -1,4 +1,4 @@
-import { randomUUID } from 'node:crypto'
+import { hash, randomUUID } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -185,6 +185,23 @@ test.each<[string, string, Rows]>([
     'a list that shows keys as they are stored',
     'a list',
     { ...keyedBy((key) => `eu:${key}`), list: (query) => rows.list(query) },
+  ],
+  [
+    'a list that skips a row between its pages',
+    'a list',
+    {
+      ...keyedBy(String),
+      list: (query) =>
+        rows.list({ ...query, most: query.most + 1 }).then((page) => ({ ...page, rows: page.rows.slice(0, query.most) })),
+    },
+  ],
+  [
+    'a list that shows long keys as they are shortened',
+    'a list',
+    {
+      ...keyedBy((key) => (key.length > 255 ? key.slice(0, 191) + hash('sha256', key) : key)),
+      list: (query) => rows.list(query),
+    },
   ],
   ['an upsert', 'a row that is gone', swapping((key, version, next) => rows.swap(key, rows.peek(key) && version, next))],
   ['a purge that does not look again', 'a purge', purgingByKeys()],

@@ -107,15 +107,20 @@ const CASES: { readonly [title: string]: (trial: RowTrial) => Promise<void> } = 
   },
   'a list tells the keys that were written, page by page': async ({ rows, key, row }) => {
     if (!rows.list) return
-    const keys = ['a', 'b', 'c'.repeat(200)].map((end) => `${key}/${end}`)
+    const keys = [...'abcdefg', 'h'.repeat(1000)].map((end) => `${key}/${end}`)
     for (const one of [...keys, `${key}-other`]) await rows.swap(one, undefined, row(0))
     const listed = new Set<string>()
     let from: string | undefined
-    // Redis goes through the keys of others too.
-    for (let most = 1; most === 1 || from !== undefined; most = Math.min(2 * most, 1000)) {
-      const page = await rows.list({ prefix: `${key}/`, from, most })
+    // Pages are long among the keys of others, which Redis goes through too, and short among ours: rows are lost at their edges.
+    for (let most = 1, isOver = false; !isOver; most = Math.min(2 * most, 1000)) {
+      let page = await rows.list({ prefix: `${key}/`, from, most })
+      if (page.rows.length > 2) {
+        most = 1
+        page = await rows.list({ prefix: `${key}/`, from, most })
+      }
       for (const one of page.rows) listed.add(one.key)
       from = page.next
+      isOver = from === undefined
     }
     assert.deepEqual([...listed].sort(), keys)
   },
