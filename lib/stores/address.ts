@@ -89,17 +89,21 @@ const SCHEMES: { readonly [scheme: string]: (text: string) => Address } = {
     const keepMs = keep === undefined ? undefined : Number(keep)
     const urls = rest.split(/\s+/).filter((url) => url !== '')
     if (new Set(urls).size < urls.length) throw invalid('names a database twice in its quorum. Name each member once.')
+    if (urls.some((url) => SEVERAL.test(url) || /[,;]$/.test(url))) throw noQuorum()
     const members = urls.map(memberAddress)
     const databases = members.filter(
       (member) => member.kind === 'sqlite' || member.kind === 'postgres' || member.kind === 'redis',
     )
-    if (urls.length < 3 || urls.length > 9 || databases.length < members.length || urls.some((url) => /[,;]$/.test(url)))
-      throw invalid(
-        'must have 3 to 9 databases in its quorum, and spaces between them: "quorum: postgres://… postgres://… redis://…".',
-      )
+    if (urls.length < 3 || urls.length > 9 || databases.length < members.length) throw noQuorum()
     return { kind: 'quorum', name: `quorum of ${databases.map(({ name }) => name).join(', ')}`, members: databases, keepMs }
   },
 }
+
+/** A second URL within the first. */
+const SEVERAL = /\S\s*[\s,;](sqlite:|[a-z]+:\/\/)/i
+
+const noQuorum = () =>
+  invalid('must have 3 to 9 databases in its quorum, and spaces between them: "quorum: postgres://… postgres://… redis://…".')
 
 /** Which schemes there are, for messages. */
 const KNOWN = '"sqlite:", "postgres://", "redis://", "rediss://", "dynamodb://", "raft://", "rafts://", "quorum:" or "memory:"'
@@ -109,7 +113,7 @@ export function addressOf(url: string | undefined): Address {
   if (url === undefined || url === '')
     throw invalid(`is ${url === '' ? 'empty' : 'undefined'}: the environment variable ALONCE_URL, or your own, is not set.`)
   const scheme = typeof url === 'string' ? /^\s*([a-z]+):/i.exec(url)?.[1]?.toLowerCase() : undefined
-  if (scheme !== undefined && scheme !== 'quorum' && /\S\s*[\s,;](sqlite:|[a-z]+:\/\/)/i.test(url))
+  if (scheme !== undefined && scheme !== 'quorum' && SEVERAL.test(url))
     throw invalid('names several stores. They need "quorum:" in front.')
   if (scheme !== undefined && Object.hasOwn(SCHEMES, scheme))
     return SCHEMES[scheme]?.(scheme + url.trim().slice(scheme.length)) as Address

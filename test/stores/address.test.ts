@@ -81,6 +81,7 @@ describe('refuses', () => {
     ['redis://', 'one server'],
     ['quorum: redis://a?prefix=q:, redis://b?prefix=q:, redis://c?prefix=q:', 'spaces between them'],
     ['quorum: sqlite:a.db; sqlite:b.db; sqlite:c.db', 'spaces between them'],
+    ['quorum:postgres://a/shop,postgres://b/shop,redis://c', 'spaces between them'],
     ['redis://cache/prod', 'number of a database'],
     ['dynamodb://', 'must name the table'],
     ['dynamodb:alonce?regoin=x', 'unknown parameter "regoin"'],
