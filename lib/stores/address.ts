@@ -30,7 +30,7 @@ export interface QuorumAddress {
 
 /** What has rows. */
 export type DatabaseAddress = MemberAddress | QuorumAddress
-type MemberAddress =
+export type MemberAddress =
   | { readonly kind: 'sqlite'; readonly name: string; readonly path: string }
   /** `url`: for the database's own client, without what is Alonce's. */
   | { readonly kind: 'postgres'; readonly name: string; readonly url: string; readonly table: string | undefined }

@@ -1,6 +1,6 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { systemClock } from '../runtime.ts'
-import type { DatabaseAddress, QuorumAddress } from './address.ts'
+import type { DatabaseAddress, MemberAddress, QuorumAddress } from './address.ts'
 import { type Connected, notInstalled } from './clients/connected.ts'
 import { withPg, withPostgres } from './clients/postgres.ts'
 import { withIoredis, withNodeRedis } from './clients/redis.ts'
@@ -10,8 +10,13 @@ import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
 import type { Rows } from './rows/rows.ts'
 import type { Store } from './store.ts'
 
-/** A database, open, with the client that reaches it. None of them keeps the process alive. */
-export type Database = Opened &
+/** What has rows, open. None of them keeps the process alive. */
+export type Database =
+  | SingleDatabase
+  | (Opened & { readonly kind: 'quorum'; readonly members: readonly SingleDatabase[]; readonly keepMs: number | undefined })
+
+/** With the client that reaches it. */
+export type SingleDatabase = Opened &
   (
     | { readonly kind: 'sqlite'; readonly path: string }
     | {
@@ -22,7 +27,6 @@ export type Database = Opened &
         connect(): Promise<Connected<PostgresClient>>
       }
     | { readonly kind: 'redis'; readonly client: NodeRedis; readonly prefix: string | undefined }
-    | { readonly kind: 'quorum'; readonly members: readonly Database[]; readonly keepMs: number | undefined }
   )
 
 interface Opened {
@@ -38,9 +42,11 @@ interface Opened {
  *
  * @throws AlonceError `CONFIG_INVALID`
  */
-export async function openDatabase(address: DatabaseAddress, options: RowStoreOptions): Promise<Database> {
+export const openDatabase = (address: DatabaseAddress, options: RowStoreOptions): Promise<Database> =>
+  address.kind === 'quorum' ? openQuorum(address, options) : openSingle(address, options)
+
+async function openSingle(address: MemberAddress, options: RowStoreOptions): Promise<SingleDatabase> {
   const { kind, name } = address
-  if (kind === 'quorum') return openQuorum(address, options)
   if (kind === 'sqlite') {
     const { sqliteRows } = await import('./sqlite.ts')
     const rows = sqliteRows({ path: address.path })
@@ -74,14 +80,14 @@ async function openQuorum(
 ): Promise<Database> {
   const { quorumRows, quorumStore } = await import('./quorum/store.ts')
   const { EMPTIED } = await import('./quorum/identity.ts')
-  const members = await Promise.all(addresses.map((address) => openDatabase(address, options))).catch((cause: unknown) => {
+  const members = await Promise.all(addresses.map((address) => openSingle(address, options))).catch((cause: unknown) => {
     if (!isAlonceError(cause) || cause.option !== 'path') throw cause
     throw new AlonceError(cause.code, `${cause.message} ${EMPTIED}`, { option: 'path', cause })
   })
   const { reopened } = await import('./quorum/reopened.ts')
   const { requestTimeoutMs, runtime } = options
   const voters = members.map((member, seat) => {
-    const open = () => openDatabase(addresses[seat] as DatabaseAddress, options)
+    const open = () => openSingle(addresses[seat] as MemberAddress, options)
     return member.kind === 'sqlite' ? member : reopened(member, open, runtime?.clock ?? systemClock)
   })
   const all = voters.map(({ rows }) => rows)

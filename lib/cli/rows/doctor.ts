@@ -2,7 +2,7 @@ import { statfs } from 'node:fs/promises'
 import { isAlonceError } from '../../errors.ts'
 import type { Interval } from '../../records/time.ts'
 import { systemClock } from '../../runtime.ts'
-import type { Database } from '../../stores/databases.ts'
+import type { Database, SingleDatabase } from '../../stores/databases.ts'
 import { whyNotToFound } from '../../stores/quorum/found.ts'
 import { EMPTIED, IDENTITY_KEY, identityOf, type Shown, whyNoVote } from '../../stores/quorum/identity.ts'
 import { isRecordKey, isRegister } from '../../stores/quorum/register.ts'
@@ -32,16 +32,13 @@ async function membership({ rows }: Database): Promise<readonly Finding[]> {
   return [{ check: 'quorum.identity', severity: 'error', found, remedy: 'Name all members: "quorum: postgres://… … …".' }]
 }
 
-async function ownFindings(database: Database): Promise<readonly Finding[]> {
+async function ownFindings(database: SingleDatabase): Promise<readonly Finding[]> {
   const { kind } = database
-  if (kind === 'quorum') return diagnose(database)
   // Apart from the rest: on a full disk, the file does not open.
   return [...(await findingsOrFailure(database)), ...(kind === 'sqlite' ? await lackOfRoom(database.path) : [])]
 }
 
-type Single = Exclude<Database, { readonly kind: 'quorum' }>
-
-async function findingsOrFailure(database: Single): Promise<readonly Finding[]> {
+async function findingsOrFailure(database: SingleDatabase): Promise<readonly Finding[]> {
   const { kind } = database
   let findings: readonly Finding[] = []
   try {
@@ -61,12 +58,12 @@ async function findingsOrFailure(database: Single): Promise<readonly Finding[]> 
 }
 
 /** Each member by itself, and then what they are together. */
-async function quorumFindings(members: readonly Database[], keepMs: number | undefined): Promise<readonly Finding[]> {
+async function quorumFindings(members: readonly SingleDatabase[], keepMs: number | undefined): Promise<readonly Finding[]> {
   const each: (readonly Finding[])[] = []
   // In turn: the check of a large file of SQLite blocks the process, and the others' connections would time out.
   for (const member of members) {
     const own = await ownFindings(member)
-    each.push([...own, ...sharedAddress(member, members), ...(isAway(own) ? [] : foreignRows(await sampleOf(member)))])
+    each.push([...own, ...sharedAddress(member, members), ...(isAway(own) ? [] : foreignRows(await firstRowsOf(member)))])
   }
   const shown = await Promise.all(members.map(({ rows }) => identityOf(rows).catch(() => undefined)))
   const faults = whyNoVote(shown, keepMs)
@@ -97,7 +94,7 @@ interface Sample {
   readonly isShared?: boolean
 }
 
-async function sampleOf(member: Database): Promise<Sample> {
+async function firstRowsOf(member: Database): Promise<Sample> {
   let rows: Sample['rows'] = []
   try {
     for await (const page of pagesOf(member.rows, { scanLimit: SAMPLE_SCAN }, SAMPLE_ROWS)) {
@@ -180,7 +177,7 @@ function spreadFinding(times: readonly Interval[]): Finding {
   }
 }
 
-async function findingsOf(database: Single): Promise<readonly Finding[]> {
+async function findingsOf(database: SingleDatabase): Promise<readonly Finding[]> {
   if (database.kind === 'postgres') return [...(await postgresFindings(database)), ...(await poolerFindings(database))]
   if (database.kind === 'redis') return redisFindings(database)
   // The first request of all makes the table, and sets the journal mode.
