@@ -1,12 +1,16 @@
-import { afterEach, expect, type Mock, onTestFinished, test, vi } from 'vitest'
+import { afterEach, describe, expect, type Mock, onTestFinished, test, vi } from 'vitest'
 import { lockKey } from '../../lib/records/key.ts'
 import { systemRuntime } from '../../lib/runtime.ts'
 import { withPg } from '../../lib/stores/clients/postgres.ts'
 import { askOf } from '../../lib/stores/postgres/client.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
+import { identityOf } from '../../lib/stores/quorum/identity.ts'
 import { reopened } from '../../lib/stores/quorum/reopened.ts'
+import { quorumStore } from '../../lib/stores/quorum/store.ts'
+import { type Rows, unanswered } from '../../lib/stores/rows/rows.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { type Server, startPostgres, startRedis } from '../../scripts/servers.ts'
+import { founded } from '../support/founded.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { PATIENCE_MS, PATIENT } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
@@ -24,26 +28,65 @@ async function started(kind: 'redis' | 'postgres'): Promise<Server> {
   return server
 }
 
-test('a member without a vote gets a new client every five seconds, and all are closed in the end', async () => {
-  const world = new World()
-  const closes: Mock[] = []
-  const open = vi.fn(async () => {
-    const close = vi.fn(async () => undefined)
-    closes.push(close)
-    return { rows: new MemoryRows(() => world.now), close }
-  })
-  const { rows, close } = reopened(await open(), open, world.client().clock)
-  open.mockRejectedValueOnce(new Error('too many open files'))
-  for (let second = 0; second < 18; second++) {
-    rows.reconnect?.()
-    await world.advance(1000)
+describe('a member’s name, in openStore', () => {
+  /** Each client stays with the database that its name led to when it was made. */
+  async function stage() {
+    const world = new World()
+    const runtime = world.client()
+    const rows = () => new MemoryRows(() => world.now)
+    const [a, b, c] = await founded([rows(), rows(), rows()])
+    const closes: Mock[] = []
+    async function named(first: Rows) {
+      const name = { leadsTo: first }
+      const open = vi.fn(async () => {
+        const close = vi.fn(async () => undefined)
+        closes.push(close)
+        return { rows: name.leadsTo, close }
+      })
+      return Object.assign(name, { open, ...reopened(await open(), open, runtime.clock) })
+    }
+    return { world, runtime, a, b, c, named, closed: () => closes.map(({ mock }) => mock.calls.length) }
   }
-  await close()
-  await world.advance(60_000)
-  rows.reconnect?.()
-  await world.advance(0)
-  // The first client, one that has failed, and three more.
-  expect([open.mock.calls.length, closes.map(({ mock }) => mock.calls.length)]).toEqual([5, [1, 1, 1, 1]])
+  const away: Rows = { name: 'away', load: () => Promise.reject(unanswered('away', new Error('refused'), false)), swap: vi.fn() }
+
+  test('is tried every five seconds, and all clients are closed in the end', async () => {
+    const { world, a, b, c, named, closed } = await stage()
+    const name = await named(a)
+    name.open.mockRejectedValueOnce(new Error('too many open files'))
+    for (let second = 0; second < 18; second++) {
+      name.leadsTo = second < 8 ? b : c
+      name.rows.reconnect?.()
+      await world.advance(1000)
+    }
+    await name.close()
+    await world.advance(60_000)
+    name.rows.reconnect?.()
+    await world.advance(0)
+    // The first client, one that has failed, and three more.
+    expect([name.open.mock.calls.length, closed()]).toEqual([5, [1, 1, 1, 1]])
+  })
+
+  test.each(['the same database', 'an empty one', 'none'])('costs no working client if it leads to %s', async (which) => {
+    const { world, a, named, closed } = await stage()
+    const name = await named(a)
+    if (which !== 'the same database') name.leadsTo = which === 'none' ? away : new MemoryRows(() => world.now)
+    name.rows.reconnect?.()
+    await world.advance(0)
+    expect([(await identityOf(name.rows)).id, closed()]).toEqual([(await identityOf(a)).id, [0, 1]])
+  })
+
+  test.each([0, 1])('V1 gets its vote back after it has led to another member, as name %i of the two', async (seat) => {
+    vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const { world, runtime, a, b, c, named } = await stage()
+    const [wrong, right] = [await named(b), await named(b)]
+    const store = quorumStore([...[right.rows].toSpliced(seat, 0, wrong.rows), c], { runtime })
+    const read = () => world.run(store.read(lockKey('none')))
+    await read()
+    wrong.leadsTo = a
+    for (const _ of [1, 2, 3]) await world.advance(5000).then(read)
+    vi.spyOn(c, 'load').mockImplementation(away.load)
+    expect(await read()).toBeUndefined()
+  })
 })
 
 test.skipIf(serverMissing('redis') ?? serverMissing('postgres')).each(['redis', 'postgres'] as const)(

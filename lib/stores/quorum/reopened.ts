@@ -1,5 +1,6 @@
 import type { Clock } from '../../runtime.ts'
 import type { Rows, Watcher } from '../rows/rows.ts'
+import { identityOf } from './identity.ts'
 
 interface Opened {
   readonly rows: Rows
@@ -11,7 +12,16 @@ const PAUSE_MS = 5000
 
 const ignore = (): void => undefined
 
-/** A connection outlives the name that has led to it. So these rows take a new client when the quorum asks for one. */
+const idAt = ({ rows }: Opened): Promise<string | undefined> =>
+  identityOf(rows).then(
+    ({ id }) => id,
+    () => undefined,
+  )
+
+/**
+ * A connection outlives the name that has led to it. So these rows try a new client when the quorum asks for one, and take it if it shows
+ * another identity: the old one may be the right one, and needed for the majority.
+ */
 export function reopened(first: Opened, open: () => Promise<Opened>, clock: Clock): Opened {
   const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue, purge } = first.rows
   const watchers: Watcher[] = []
@@ -19,8 +29,10 @@ export function reopened(first: Opened, open: () => Promise<Opened>, clock: Cloc
   let changed = Promise.resolve()
   let openAtMs = Number.NEGATIVE_INFINITY
   async function change(): Promise<void> {
-    const former = current
-    current = await open()
+    const [former, next] = [current, await open()]
+    const [formerId, id] = await Promise.all([idAt(former), idAt(next)])
+    if (id === undefined || id === formerId) return next.close()
+    current = next
     for (const watcher of watchers) current.rows.watch?.(watcher)
     // Commands use the first one's client by itself.
     if (former !== first) await former.close()

@@ -117,9 +117,13 @@ class RollCall {
   #unlessTaken(vote: Vote, seat: number): Vote | AlonceError {
     const holder = this.#verdicts.findIndex((other) => isVote(other) && other.id === vote.id)
     if (holder < 0 || holder === seat) return vote
-    if (!this.#silent.has(holder)) return namedTwice(seat, holder)
-    this.#verdicts[holder] = undefined
-    return vote
+    if (this.#silent.has(holder)) {
+      this.#verdicts[holder] = undefined
+      return vote
+    }
+    // Either name may be the wrong one.
+    this.#members[holder]?.reconnect?.()
+    return namedTwice(seat, holder)
   }
 
   async #verdictOn(seat: number): Promise<Vote | AlonceError> {
