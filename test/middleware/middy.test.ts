@@ -204,3 +204,21 @@ test('I32 when an `after` answers, an outer operation stores the outcome that co
   slow.resolve('declined')
   expect([await first, await call('a')]).toEqual(['declined', 'paid'])
 })
+
+test('I32 when an `onError` answers, an outer operation does not store an error that the inner one was refused', async () => {
+  const world = new World()
+  const options = { store: memoryStore({ runtime: world.client() }), onEvent: () => undefined, onError: 'store' } as const
+  const slow = Promise.withResolvers<string>()
+  const outcomes = [slow.promise, 'paid']
+  const handler = middy(async () => outcomes.shift(), aloncePlugin({ timeoutEarlyInMillis: 0 }))
+    .use(idempotent({ ...options, operation: 'message', key: (id: string) => id }))
+    .use(idempotent({ ...options, operation: 'payment', key: () => 1, timeoutMs: 1000, leaseMs: 1000 }))
+    .onError(({ error }) => error?.message)
+  const call = (id: string) => handler(id, {} as never)
+  const first = call('a').catch(() => undefined)
+  await world.advance(5000)
+  expect(await call('b')).toBe('paid')
+  slow.reject(new Error('declined'))
+  await first
+  expect(await call('a')).toBe('paid')
+})

@@ -168,7 +168,7 @@ export async function endAll(request: MiddyRequest, ending: Ending): Promise<unk
       if (current.as === 'returned') current = { as: 'returned', value }
     } catch (error) {
       failures.push(error)
-      if (current.as === 'returned') current = { as: 'threw', error }
+      if (current.as === 'returned' || current.as === 'threw') current = { as: 'threw', error }
     }
   }
   if (failures.length > 0) throw failures[0]
