@@ -2,6 +2,7 @@ import { refuseUnknown, shortText } from '../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import { exactly } from '../records/time.ts'
 import { systemDefer, systemRuntime } from '../runtime.ts'
+import { parameterIn, refuseOtherPlace } from './client-url.ts'
 import { FETCH, LARGE, LOAD, RUN, rowIn, SWAP, textOf } from './redis-scripts.ts'
 import { slotOf } from './redis-slot.ts'
 import { type RowStoreOptions, rowStore } from './rows/row-store.ts'
@@ -64,7 +65,7 @@ export function redisStore({ client, prefix, ...options }: RedisStoreOptions): S
 /** The rows alone, for a quorum. @throws AlonceError `CONFIG_INVALID` */
 export function redisRows(options: RedisOptions): Rows {
   refuseUnknown(options, 'redisRows', ['client', 'prefix'])
-  return new RedisRows(options.client, shortText('prefix', options.prefix, 200) ?? 'alonce:')
+  return new RedisRows(options.client, shortText('prefix', options.prefix, 200))
 }
 
 interface Connection {
@@ -102,10 +103,13 @@ class RedisRows implements Rows {
   /** In cluster mode, no script may look at a key and its guard. A plain client learns that from the server. */
   #hasSlots: boolean
 
-  constructor(client: RedisOptions['client'], prefix: string) {
+  constructor(client: RedisOptions['client'], prefix: string | undefined) {
     this.#client = client
     this.#connection = connection(client)
-    this.#prefix = prefix
+    this.#prefix = prefix ?? 'alonce:'
+    // `ioredis` makes options of a URL's parameters.
+    const { url, prefix: named = parameterIn(url, 'prefix') } = Object(client.options)
+    if (prefix === undefined) refuseOtherPlace('prefix', named, this.#connection.keyPrefix + this.#prefix)
     this.#hasSlots = 'nodes' in client
     // A cluster would list the keys of one shard.
     if (!this.#hasSlots) this.list = (query) => this.#list(query)

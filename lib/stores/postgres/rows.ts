@@ -2,6 +2,7 @@ import { hash } from 'node:crypto'
 import { refuseUnknown } from '../../check.ts'
 import { configInvalid, isAlonceError } from '../../errors.ts'
 import { systemDefer, systemRuntime } from '../../runtime.ts'
+import { parameterIn, refuseOtherPlace } from '../client-url.ts'
 import {
   type Guard,
   type GuardKey,
@@ -57,7 +58,9 @@ export interface PostgresRowsOptions {
  */
 export function postgresRows(options: PostgresRowsOptions): Rows {
   refuseUnknown(options, 'postgresRows', ['client', 'table'])
-  return new PostgresRows(options.client, statements(options.table ?? 'alonce'))
+  const { client, table } = options
+  if (table === undefined) refuseOtherPlace('table', parameterIn(Object(client).options?.connectionString, 'table'), 'alonce')
+  return new PostgresRows(client, statements(table ?? 'alonce'))
 }
 
 interface Swap {
