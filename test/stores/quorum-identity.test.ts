@@ -344,7 +344,7 @@ test.each(['fails', 'refuses without a reason'])(
       swap.mockRestore()
     }
     expect(told).toEqual([0, 0, 1, 1, 1, 1, 2, 2])
-    expect(process.emitWarning).toHaveBeenLastCalledWith(expect.stringContaining('member 3 (c) has taken no write for a minute'))
+    expect(process.emitWarning).toHaveBeenLastCalledWith(expect.stringContaining('member 3 (c) has refused writes for a minute'))
   },
 )
 
@@ -540,6 +540,19 @@ test.each(['refused', 'left unanswered'])('I33 one connection to each member wil
   const charges = []
   for (const key of 'pqq') charges.push(await world.advance(1000).then(() => pay(key, { onStoreUnavailable: 'run-unprotected' })))
   expect(charges).toEqual([1, 2, 2])
+})
+
+test('a member that has no room for new records is told of, though it takes the renewals of a lock', async () => {
+  const { world, database, start } = stage()
+  const { store, pay } = start('abc')
+  await world.run(acquireLock({ store, key: 'leader' }))
+  const c = database('c')
+  const swap = c.swap.bind(c)
+  vi.spyOn(c, 'swap').mockImplementation((key, version, next) =>
+    version === undefined ? Promise.reject(unanswered('c', new Error('No space left'), false)) : swap(key, version, next),
+  )
+  for (const key of 'pqrstuvw') await world.advance(25_000).then(() => pay(key))
+  expect(vi.mocked(process.emitWarning).mock.calls).toEqual([[expect.stringContaining('member 3 (c) has refused writes')]])
 })
 
 describe('keepMs', () => {

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, type Mock, onTestFinished, test, vi } from 'vitest'
 import { lockKey } from '../../lib/records/key.ts'
-import { systemRuntime } from '../../lib/runtime.ts'
+import { sleep, systemRuntime } from '../../lib/runtime.ts'
 import { withPg } from '../../lib/stores/clients/postgres.ts'
 import { askOf } from '../../lib/stores/postgres/client.ts'
 import { postgresTable } from '../../lib/stores/postgres/store.ts'
@@ -73,6 +73,30 @@ describe('a member’s name, in openStore', () => {
     name.rows.reconnect?.()
     await world.advance(0)
     expect([(await identityOf(name.rows)).id, closed()]).toEqual([(await identityOf(a)).id, [0, 1]])
+  })
+
+  test('is not tried again while a try is under way: close() would wait for them all', async () => {
+    const { world, runtime, a, named } = await stage()
+    const name = await named(a)
+    name.leadsTo = { ...away, load: (key) => sleep(runtime.timer, 60_000).then(() => away.load(key)) }
+    for (let second = 0; second < 30; second++) await world.advance(1000).then(name.rows.reconnect)
+    await world.run(name.close())
+    expect(name.open).toHaveBeenCalledTimes(2)
+  })
+
+  test('V1 is tried again if it has led to another member at the start, and no majority was left', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const { world, runtime, a, b, named } = await stage()
+    const [wrong, right] = [await named(b), await named(b)]
+    const store = quorumStore([wrong.rows, right.rows, away], { runtime })
+    const read = () => world.run(store.read(lockKey('none'))).catch(({ code }) => code)
+    expect([await read(), warn.mock.calls.join()]).toEqual([
+      'STORE_UNAVAILABLE',
+      expect.stringContaining('1 and 2 are one database'),
+    ])
+    wrong.leadsTo = a
+    await world.advance(5000).then(read)
+    expect(await read()).toBeUndefined()
   })
 
   test.each([0, 1])('V1 gets its vote back after it has led to another member, as name %i of the two', async (seat) => {

@@ -26,7 +26,7 @@ export function reopened(first: Opened, open: () => Promise<Opened>, clock: Cloc
   const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue, purge } = first.rows
   const watchers: Watcher[] = []
   let current = first
-  let changed = Promise.resolve()
+  let changing: Promise<void> | undefined
   let openAtMs = Number.NEGATIVE_INFINITY
   async function change(): Promise<void> {
     const [former, next] = [current, await open()]
@@ -52,14 +52,18 @@ export function reopened(first: Opened, open: () => Promise<Opened>, clock: Cloc
       current.rows.watch?.(watcher)
     },
     reconnect() {
-      if (clock.monotonic() < openAtMs) return
+      if (changing || clock.monotonic() < openAtMs) return
       openAtMs = clock.monotonic() + PAUSE_MS
-      changed = changed.then(change).catch(ignore)
+      changing = change()
+        .catch(ignore)
+        .finally(() => {
+          changing = undefined
+        })
     },
   }
   async function close(): Promise<void> {
     openAtMs = Number.POSITIVE_INFINITY
-    await changed
+    await changing
     await Promise.all([...new Set([first, current])].map((one) => one.close()))
   }
   return { rows, close }

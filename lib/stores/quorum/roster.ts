@@ -167,9 +167,18 @@ class RollCall {
     if (enough(answers)) this.#roster = rosterOf(answers)
     // One that is away may be the last that knows the roster.
     else if (answers.length === this.#members.length) this.#roster = await this.#found()
+    if (!this.#roster) this.#doubt(answers)
     const likeliest = this.#roster ?? rosterOf(answers)
     if (!likeliest && answers.length > 0) this.#tell(`the quorum can’t begin. ${NEEDS_ALL}. Run: alonce doctor`)
     return likeliest
+  }
+
+  /** Without a majority, nothing tells whose name is the wrong one. */
+  #doubt(answers: readonly Shown[]): void {
+    const ids = this.#members.map((member) => answers.find((shown) => shown.member === member)?.id)
+    for (const [seat, id] of ids.entries())
+      if (id && ids.indexOf(id) < seat) this.#tell(namedTwice(seat, ids.indexOf(id)).message)
+    for (const { member } of answers) member.reconnect?.()
   }
 
   #found(): Promise<Roster | undefined> {

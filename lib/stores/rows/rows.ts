@@ -37,7 +37,7 @@ export interface Rows {
    * open transaction has locked may be refused as it is: the caller tries again later.
    */
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped>
-  /** A quorum has met a database without a vote, or one twice: new connections may lead to the right one. Called often. Must not throw. */
+  /** A quorum doubts that this is its member: new connections may lead to the right one. Called often, and must not throw. */
   reconnect?(): void
   /** Tells when the database has answered a part of a request. What times out then, or during the `rest`, has met no outage. */
   watch?(watcher: Watcher): void
