@@ -222,3 +222,21 @@ test('I32 when an `onError` answers, an outer operation does not store an error 
   await first
   expect(await call('a')).toBe('paid')
 })
+
+test('I32 an answer that a later `onError` has prepared is dropped with the error that was refused', async () => {
+  const world = new World()
+  const options = { store: memoryStore({ runtime: world.client() }), onEvent: () => undefined, onError: 'store' } as const
+  const slow = Promise.withResolvers<string>()
+  const outcomes = [slow.promise, 'paid']
+  const handler = middy(async () => outcomes.shift(), aloncePlugin({ timeoutEarlyInMillis: 0 }))
+    .use(idempotent({ ...options, operation: 'payment', key: () => 1, timeoutMs: 1000, leaseMs: 1000 }))
+    .onError((request) => {
+      request.response = request.error?.message
+    })
+  const call = () => handler({}, {} as never).catch(({ code }) => code)
+  const first = call()
+  await world.advance(5000)
+  expect(await call()).toBe('paid')
+  slow.reject(new Error('declined'))
+  expect(await first).toBe('OUTCOME_UNCERTAIN')
+})

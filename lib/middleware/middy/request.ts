@@ -147,6 +147,8 @@ export async function endThrown(request: MiddyRequest, by: symbol): Promise<void
   try {
     await mine?.end(isStillRunning(request) ? { as: 'still-running' } : { as: 'threw', error: request.error })
   } catch (error) {
+    // A later middleware has made its answer of the error that does not count.
+    request.response = undefined
     // Thrown, it would skip the `onError` of earlier middlewares.
     request.error = error
   }
