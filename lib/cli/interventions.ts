@@ -196,7 +196,7 @@ async function intervene(session: Session, intervention: Intervention, { key, op
     : 'unchanged'
   if (outcome === 'unchanged') {
     return session.nothing(
-      `The record has changed since then, or does not have the fence ${fence}. Nothing was done. Check it with: alonce get ${key}`,
+      `The record has changed since then, or does not have the fence ${fence}${view.kind === 'once' ? ', or its lease has only just ended' : ''}. Nothing was done. Check it with: alonce get ${key}`,
     )
   }
   const checkpoints = view.kind === 'once' ? view.checkpoints : undefined

@@ -310,6 +310,29 @@ test.each(['--endpoint', '--region'])('powertools refuses an empty %s too', asyn
   expect(printed).toMatchObject({ status: 2, err: expect.stringContaining(`${option} is empty`) })
 })
 
+test.skipIf(STORES.postgres.missing)('table create tells of a schema that is missing', async () => {
+  const ALONCE_URL = `${serverUrl('postgres')}?table=${name()}.records`
+  expect(await type({ ALONCE_URL }, 'table', 'create')).toMatchObject({
+    status: 1,
+    err: expect.stringContaining('create the schema'),
+  })
+})
+
+test('forget leaves the results of inner operations, which ls finds by their label', async () => {
+  const ALONCE_URL = STORES.sqlite.url()
+  await using store = await openStore(ALONCE_URL)
+  await withIdempotency({ store, operation: 'order', key: 'o1' }, ({ downstreamKey }) =>
+    withIdempotency({ store, operation: 'item', key: downstreamKey('a'), label: 'of o1' }, () => 'an address'),
+  )
+  const forget = (...key: string[]) => type({ ALONCE_URL }, 'forget', ...key, '--reason', 'erasure', '--completed', '--yes')
+  const completed = async () => JSON.parse((await type({ ALONCE_URL }, 'ls', '--state', 'completed', '--json')).out).records
+  await forget('order', 'o1')
+  const left = await completed()
+  expect(left).toMatchObject([{ label: 'of o1' }])
+  await forget(left[0].key)
+  expect(await completed()).toEqual([])
+})
+
 test('doctor takes a URI of SQLite, as the store does', async () => {
   expect((await type({}, 'doctor', '--store', `sqlite:file:${join(folder, 'uri.db')}`)).status).toBe(0)
 })

@@ -186,6 +186,23 @@ function oneMachine(recipe: Recipe, provider: object) {
   return { sql, store, payLater }
 }
 
+test.each([
+  ['pending', 2],
+  ['paid', 1],
+])('after the store’s restore, a charged order whose row is %s ends with %i charges', async (status, count) => {
+  const charges: string[] = []
+  const provider = { charge: () => charges.push('paid') && Promise.reject(new Error('no answer')), find: () => charges }
+  const recipe = await compiled(RECIPE)
+  const { sql, payLater } = oneMachine(recipe, provider)
+  await expect(payLater()).rejects.toThrow('no answer')
+  sql('UPDATE payments SET status = $1', status)
+  // As after `fences raise`.
+  sql('UPDATE payments SET fence = 0')
+  const restored = memoryStore({ runtime: new World().client() })
+  await recipe({ store: restored, sql, provider })('o1', 'a').catch(() => undefined)
+  expect(charges).toHaveLength(count)
+})
+
 test.each(['paid', 'declined'])('a charge that is pending is waited for, and then told as %s', async (status) => {
   const charges: string[] = []
   const charge = () => charges.push('pending') && Promise.reject(new Error('pending'))

@@ -2,7 +2,7 @@ import { runInNewContext } from 'node:vm'
 import { gzipSync } from 'node:zlib'
 import { makeIdempotent } from 'alonce'
 import { memoryStore } from 'alonce/memory'
-import { describe, expect, test, vi } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import {
   type Codec,
   jsonCodec,
@@ -195,4 +195,16 @@ test.each([
 test('I24 a member that refuses to be asked for `then` is kept', async () => {
   const strict = new Proxy({ cents: 5 }, { get: (it, name) => (name === 'then' ? expect.unreachable() : Reflect.get(it, name)) })
   expect(jsonCodec.decode(await jsonCodec.encode({ strict }))).toEqual({ strict: { cents: 5 } })
+})
+
+test('a bigint is refused, and comes back as a string where it has a toJSON', async () => {
+  expect(() => jsonCodec.encode({ cents: 1250n })).toThrow(TypeError)
+  Object.defineProperty(BigInt.prototype, 'toJSON', {
+    configurable: true,
+    value() {
+      return String(this)
+    },
+  })
+  onTestFinished(() => void Reflect.deleteProperty(BigInt.prototype, 'toJSON'))
+  expect(jsonCodec.decode(await jsonCodec.encode({ cents: 1250n }))).toEqual({ cents: '1250' })
 })

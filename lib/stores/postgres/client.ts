@@ -277,7 +277,8 @@ const noRows = (): AlonceError =>
 
 /** What can't be helped by another try, by SQLSTATE: https://www.postgresql.org/docs/current/errcodes-appendix.html */
 const LASTING: readonly (readonly [RegExp, ErrorCode, string])[] = [
-  [/^(42P01|3F000)$/, 'STORE_NOT_FOUND', 'Name the table that has your records (?table=). For a new store: alonce table create'],
+  [/^42P01$/, 'STORE_NOT_FOUND', 'Name the table that has your records (?table=). For a new store: alonce table create'],
+  [/^3F000$/, 'STORE_NOT_FOUND', 'Name the table that has your records (?table=). For a new store, create the schema first.'],
   [/^3D000$/, 'STORE_NOT_FOUND', 'Create the database, or correct its name.'],
   [/^(28...|42501)$/, 'STORE_DENIED', 'Check the login. The role needs SELECT, INSERT, UPDATE and DELETE on the table.'],
   [/^(42...|0A000)$/, 'STORE_SCHEMA', 'The table is not one of Alonce, or of another version.'],
