@@ -112,7 +112,8 @@ const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleO
         ? undefined
         : 'It is completed, and its callers get an error. To give them your result from now on, add --again.'
     // What an operator has settled, an operator may correct.
-    if (intervention?.fence !== fence) return 'There is nothing to settle: the operation is completed.'
+    if (intervention?.fence !== fence)
+      return `There is nothing to settle: the operation is completed.${again ? ' --again corrects only what was settled, and not after "fences raise".' : ''}`
     if (again) return undefined
     return `It was settled by ${printable(intervention.by ?? 'somebody')}, perhaps since you looked. To correct its result, add --again.`
   },
