@@ -220,7 +220,7 @@ export class Attempt {
   /**
    * Gives the record back, or stores the error, as the policy says. Throw your own error then.
    *
-   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and a newer attempt owns the record
+   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and a newer attempt owns the record; what a transaction in doubt has thrown
    */
   async fail(error: unknown): Promise<void> {
     if (!this.#ended) await this.#endBy(() => this.#fail(error))
@@ -235,6 +235,10 @@ export class Attempt {
     if (isOpen && policy === 'store') await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
+    if (isOpen || policy !== 'store') return
+    // The function has made a final error of the transaction's, and the payment may be booked.
+    if (transacted.outcome === 'lost') throw replaced({ key: this.claim.call.key, cause: error })
+    if (transacted.outcome === 'uncertain') throw transacted.error
   }
 
   /** Its failure is no outcome, but what `onCrash` is for. */

@@ -184,6 +184,23 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(a.named('abandoned')).toEqual([])
   })
 
+  test.each(['lost', 'uncertain'] as const)(
+    'V6 an error that is made of a transaction that is %s does not pass as final',
+    async (how) => {
+      const s = await effectsStage()
+      const a = s.actor()
+      const store = transacting(a, async (command, items, given) => {
+        await s.shared.remove(keyOf('pay', 'p1'))
+        await withIdempotency(options(s.actor()), () => 'of B')
+        return (a.store.transactions as Transactions).transact(command, items, { ...given, resent: how === 'uncertain' })
+      })
+      const call = withIdempotency({ ...options(a), store, leaseMs: 60_000, onError: 'store' }, ({ transact }) =>
+        transact([s.accounts.add('alice', 5)], 'of A').catch((cause) => Promise.reject(new Error('payment failed', { cause }))),
+      )
+      expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN' } })
+    },
+  )
+
   test('V6 a re-sent transaction that another owner’s record refuses is uncertain', async () => {
     const s = await effectsStage()
     const [a, b] = [s.actor(), s.actor()]

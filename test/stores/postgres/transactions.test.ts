@@ -244,6 +244,17 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     expect(await p.paid()).toBe(1)
   })
 
+  test('V6 an error that is made of that refusal does not pass as final', async () => {
+    const p = payment()
+    const zombie = async (operation: Operation) => {
+      await pool.query(`DELETE FROM ${table} WHERE key = $1`, [operation.key])
+      await p.call((newer) => p.charge(newer, 'of the newer'))
+      return p.charge(operation, 'of the zombie').catch(() => Promise.reject(new Error('payment failed')))
+    }
+    const uncertain = { code: 'OUTCOME_UNCERTAIN', cause: { message: 'payment failed' } }
+    await expect(p.call(zombie, { onError: 'store' })).rejects.toMatchObject(uncertain)
+  })
+
   test('V4 a failure that the function returns stays one, or its caller would commit what has been rolled back', async () => {
     const p = payment()
     const zombie = (within: object) => async (operation: Operation) => {
