@@ -86,11 +86,12 @@ async function openQuorum(
   })
   const { reopened } = await import('./quorum/reopened.ts')
   const { requestTimeoutMs, runtime } = options
+  const all: Rows[] = []
   const voters = members.map((member, seat) => {
     const open = () => openSingle(addresses[seat] as MemberAddress, options)
-    return member.kind === 'sqlite' ? member : reopened(member, open, runtime?.clock ?? systemClock)
+    return member.kind === 'sqlite' ? member : reopened(member, open, { clock: runtime?.clock ?? systemClock, seats: all })
   })
-  const all = voters.map(({ rows }) => rows)
+  all.push(...voters.map(({ rows }) => rows))
   const close = async (): Promise<void> => {
     await Promise.all(voters.map((voter) => voter.close()))
   }

@@ -36,6 +36,7 @@ describe('a member’s name, in openStore', () => {
     const rows = () => new MemoryRows(() => world.now)
     const [a, b, c] = await founded([rows(), rows(), rows()])
     const closes: Mock[] = []
+    const seats: Rows[] = []
     async function named(first: Rows) {
       const name = { leadsTo: first }
       const open = vi.fn(async () => {
@@ -43,7 +44,9 @@ describe('a member’s name, in openStore', () => {
         closes.push(close)
         return { rows: name.leadsTo, close }
       })
-      return Object.assign(name, { open, ...reopened(await open(), open, runtime.clock) })
+      const opened = reopened(await open(), open, { clock: runtime.clock, seats })
+      seats.push(opened.rows)
+      return Object.assign(name, { open, ...opened })
     }
     return { world, runtime, a, b, c, named, closed: () => closes.map(({ mock }) => mock.calls.length) }
   }
@@ -73,6 +76,15 @@ describe('a member’s name, in openStore', () => {
     name.rows.reconnect?.()
     await world.advance(0)
     expect([(await identityOf(name.rows)).id, closed()]).toEqual([(await identityOf(a)).id, [0, 1]])
+  })
+
+  test('V1 costs no working client if it leads to a member that another name has', async () => {
+    const { world, b, c, named } = await stage()
+    const [name] = [await named(b), await named(c)]
+    name.leadsTo = c
+    name.rows.reconnect?.()
+    await world.advance(0)
+    expect((await identityOf(name.rows)).id).toBe((await identityOf(b)).id)
   })
 
   test('is not tried again while a try is under way: close() would wait for them all', async () => {

@@ -7,12 +7,18 @@ interface Opened {
   close(): Promise<void>
 }
 
+interface Setting {
+  readonly clock: Clock
+  /** The rows of all members, these too. */
+  readonly seats: readonly Rows[]
+}
+
 /** Between two new clients, in milliseconds. A member that has lost its data has no vote for hours. */
 const PAUSE_MS = 5000
 
 const ignore = (): void => undefined
 
-const idAt = ({ rows }: Opened): Promise<string | undefined> =>
+const idAt = (rows: Rows): Promise<string | undefined> =>
   identityOf(rows).then(
     ({ id }) => id,
     () => undefined,
@@ -20,9 +26,9 @@ const idAt = ({ rows }: Opened): Promise<string | undefined> =>
 
 /**
  * A connection outlives the name that has led to it. So these rows try a new client when the quorum asks for one, and take it if it shows
- * another identity: the old one may be the right one, and needed for the majority.
+ * an identity that no client has now: the old one may be the right one, and needed for the majority.
  */
-export function reopened(first: Opened, open: () => Promise<Opened>, clock: Clock): Opened {
+export function reopened(first: Opened, open: () => Promise<Opened>, { clock, seats }: Setting): Opened {
   const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue, purge } = first.rows
   const watchers: Watcher[] = []
   let current = first
@@ -30,8 +36,8 @@ export function reopened(first: Opened, open: () => Promise<Opened>, clock: Cloc
   let openAtMs = Number.NEGATIVE_INFINITY
   async function change(): Promise<void> {
     const [former, next] = [current, await open()]
-    const [formerId, id] = await Promise.all([idAt(former), idAt(next)])
-    if (id === undefined || id === formerId) return next.close()
+    const [id, ...known] = await Promise.all([next.rows, ...seats].map(idAt))
+    if (id === undefined || known.includes(id)) return next.close()
     current = next
     for (const watcher of watchers) current.rows.watch?.(watcher)
     // Commands use the first one's client by itself.
