@@ -220,7 +220,8 @@ export class Attempt {
   /**
    * Gives the record back, or stores the error, as the policy says. Throw your own error then.
    *
-   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and a newer attempt owns the record; what a transaction in doubt has thrown
+   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and a newer attempt owns the record, or its own
+   * transaction may be committed
    */
   async fail(error: unknown): Promise<void> {
     if (!this.#ended) await this.#endBy(() => this.#fail(error))
@@ -235,10 +236,12 @@ export class Attempt {
     if (isOpen && policy === 'store') await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
-    if (isOpen || policy !== 'store') return
-    // The function has made a final error of the transaction's, and the payment may be booked.
-    if (transacted.outcome === 'lost') throw replaced({ key: this.claim.call.key, cause: error })
-    if (transacted.outcome === 'uncertain') throw transacted.error
+    if (!transacted) return
+    const { key, plan } = this.claim.call
+    // The payment may be booked, and the caller, or an operation around this one, would take the error for the last word.
+    const seemsFinal = (policy === 'hold' ? askWithin(this.handle, () => plan.onError(error)) : policy) === 'store'
+    const within = transacted.outcome === 'completed' && transacted.within
+    if (seemsFinal && !(within && (await isRolledBack(this.claim, within)))) throw replaced({ key, cause: error })
   }
 
   /** Its failure is no outcome, but what `onCrash` is for. */
@@ -380,6 +383,6 @@ export class Attempt {
 const replaced = (details: { readonly key: string; readonly cause?: unknown }): AlonceError =>
   new AlonceError(
     'OUTCOME_UNCERTAIN',
-    'This attempt finished after its lease had ended, and another may have run. Call again under the same key for the outcome that counts.',
+    'Another attempt, or a transaction of this one, may have succeeded. Call again under the same key for the outcome that counts.',
     details,
   )

@@ -107,6 +107,6 @@ function inProgress(key: RecordKey, running: Running, leftMs: number): AlonceErr
 
 export function unresolved(key: RecordKey, { fence, label }: Pick<Running, 'fence' | 'label'>): AlonceError {
   const message =
-    'An earlier attempt has crashed or failed, and the operation is held (onCrash). A reconcile is asked again at a later call. Or find out what it did, then use "alonce retry", "alonce settle" or "alonce forget".'
+    'An earlier attempt has crashed or failed, and the operation is held (onCrash). A later call asks reconcile again. Or find out what it did, then use "alonce retry", "alonce settle" or "alonce forget".'
   return new AlonceError('IN_PROGRESS', message, { key, holder: label, fence })
 }

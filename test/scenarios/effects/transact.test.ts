@@ -184,9 +184,14 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     expect(a.named('abandoned')).toEqual([])
   })
 
-  test.each(['lost', 'uncertain'] as const)(
-    'V6 an error that is made of a transaction that is %s does not pass as final',
-    async (how) => {
+  test.each([
+    ['lost', 'retry'],
+    ['lost', 'hold'],
+    ['uncertain', 'retry'],
+    ['uncertain', 'hold'],
+  ] as const)(
+    'V6 an error that is made of a transaction that is %s does not pass as final, with onCrash: %s',
+    async (how, onCrash) => {
       const s = await effectsStage()
       const a = s.actor()
       const store = transacting(a, async (command, items, given) => {
@@ -194,7 +199,7 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
         await withIdempotency(options(s.actor()), () => 'of B')
         return (a.store.transactions as Transactions).transact(command, items, { ...given, resent: how === 'uncertain' })
       })
-      const call = withIdempotency({ ...options(a), store, leaseMs: 60_000, onError: 'store' }, ({ transact }) =>
+      const call = withIdempotency({ ...options(a), store, leaseMs: 60_000, onError: 'store', onCrash }, ({ transact }) =>
         transact([s.accounts.add('alice', 5)], 'of A').catch((cause) => Promise.reject(new Error('payment failed', { cause }))),
       )
       expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN' } })
@@ -349,7 +354,10 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
         await operation.transact([s.accounts.add('alice', 5)], { paid: 5 })
         throw new Error('afterwards')
       })
-      expect(await s.world.run(outcome(call))).toMatchObject({ error: { message: 'afterwards' } })
+      // It would pass for final, and an operation around this one would store it.
+      const thrown = { message: 'afterwards' }
+      const error = onError === 'store' ? { code: 'OUTCOME_UNCERTAIN', cause: thrown } : thrown
+      expect(await s.world.run(outcome(call))).toMatchObject({ error })
       expect(a.wire.sent).toEqual(['once.begin', 'transact'])
       expect(await s.world.run(withIdempotency(options(b), async () => 'another run'))).toEqual({ paid: 5 })
       expect(a.events.map(({ event }) => event)).toEqual(['started', 'completed'])

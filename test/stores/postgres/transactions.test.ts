@@ -184,6 +184,22 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     expect(await p.paid()).toBe(1)
   })
 
+  test('V6 the error of a COMMIT whose answer is lost does not pass as final', async () => {
+    const p = payment()
+    const unanswered = (operation: Operation) => p.charge(operation, 'paid').then(() => Promise.reject(new Error('ECONNRESET')))
+    const uncertain = { code: 'OUTCOME_UNCERTAIN', cause: { message: 'ECONNRESET' } }
+    await expect(p.call(unanswered, { onError: 'store' })).rejects.toMatchObject(uncertain)
+    expect(await p.call(() => 'again')).toBe('paid')
+  })
+
+  test('I34 an error after a rollback is final, where onError says so', async () => {
+    const p = payment()
+    const declined = (operation: Operation) =>
+      database.begin(({ within }) => operation.complete('never', { within }).then(() => Promise.reject(new Error('no money'))))
+    await expect(p.call(declined, { onError: 'store' })).rejects.toThrow('no money')
+    await expect(p.call(() => 'again')).rejects.toThrow('no money')
+  })
+
   test('I34 rolled back, and the function returns as if it were not: nothing is stored, and its caller is told', async () => {
     const p = payment()
     const careless = p.call(async (operation) => {
