@@ -131,7 +131,11 @@ function memberAddress(url: string, index: number): Address {
 
 function postgresAddress(text: string): Address {
   const { url, own } = partsOf(text, ['table'], POSTGRES_PARAMETERS)
-  return { kind: 'postgres', name: serverName(url), url, table: own['table'] }
+  const name = serverName(url)
+  // Beside `?host=`, `pg` keeps the port and `postgres` drops it: two processes would reach two servers.
+  const { port, searchParams } = new URL(url)
+  const isLost = port !== '' && searchParams.has('host') && !searchParams.has('port')
+  return { kind: 'postgres', name, url: isLost ? `${url}&port=${port}` : url, table: own['table'] }
 }
 
 function redisAddress(text: string): Address {

@@ -4,9 +4,9 @@ import { configInvalid } from '../errors.ts'
 export const parameterIn = (url: unknown, name: string): string | undefined =>
   new URLSearchParams(String(url).split(/\?(.*)/s)[1]).get(name) ?? undefined
 
-/** For a store that is to keep its records in its default place: `openStore` and the command would take the one that is `named`. */
-export function refuseOtherPlace(option: 'table' | 'prefix', named: string | undefined, place: string): void {
+/** For a store that is to keep its records in its default place: `openStore`, the command or Prisma would take the one that is `named`. */
+export function refuseOtherPlace(parameter: 'table' | 'schema' | 'prefix', named: string | undefined, place: string): void {
   if (named === undefined || named === place) return
-  const problem = `is not set, and the client ignores the ?${option}= of its URL. Set it to where your records are: in another place, everything runs again.`
-  throw configInvalid(option, problem)
+  const problem = `is not set, and the client ignores the ?${parameter}= of its URL. Set it to where your records are: in another place, everything runs again.`
+  throw configInvalid(parameter === 'prefix' ? 'prefix' : 'table', problem)
 }

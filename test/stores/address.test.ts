@@ -18,6 +18,9 @@ test.each([
       name: 'postgresql://db:5432/shop',
     },
   ],
+  // Beside `?host=`, one client keeps the port and the other drops it.
+  ['postgres://db:5433/shop?host=other', { kind: 'postgres', url: 'postgres://db:5433/shop?host=other&port=5433' }],
+  ['postgres://db:5433/shop?host=other&port=1', { kind: 'postgres', url: 'postgres://db:5433/shop?host=other&port=1' }],
   ['postgres:///shop?host=/var/run/postgresql', { kind: 'postgres', url: 'postgres:///shop?host=/var/run/postgresql' }],
   ['postgres://ann:a,b@db/shop', { kind: 'postgres', name: 'postgres://db/shop' }],
   [

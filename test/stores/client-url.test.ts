@@ -12,6 +12,7 @@ const nodeRedis = (query: string) => createClient({ url: `redis://:secret@db?${q
 // `openStore` and the command would find other records under the same URL.
 test.each([
   ['pg', 'table', () => postgresStore({ client: pool('table=app.locks') })],
+  ['pg, made for Prisma,', 'table', () => postgresStore({ client: pool('schema=shop') })],
   ['ioredis', 'prefix', () => redisStore({ client: ioredis('prefix=shop:') })],
   ['redis', 'prefix', () => redisStore({ client: nodeRedis('prefix=shop:') })],
 ])('V1 a client of %s whose URL names another %s than the default is refused', (_client, option, open) => {
@@ -24,6 +25,7 @@ test.each([
   ['the store names its table', () => postgresStore({ client: pool('table=app.locks'), table: 'app.locks' })],
   ['the store names its prefix', () => redisStore({ client: ioredis('prefix=shop:'), prefix: 'shop:' })],
   ['that is the default table', () => postgresStore({ client: pool('table=alonce') })],
+  ['that is the default schema', () => postgresStore({ client: pool('schema=public') })],
   ['that is the default prefix', () => redisStore({ client: nodeRedis('prefix=alonce%3A') })],
   ['that is the default behind its keyPrefix', () => redisStore({ client: ioredis('prefix=shop:alonce:', 'shop:') })],
 ])('a client’s URL may name a place for records if %s', (_when, open) => {

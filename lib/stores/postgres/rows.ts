@@ -59,7 +59,11 @@ export interface PostgresRowsOptions {
 export function postgresRows(options: PostgresRowsOptions): Rows {
   refuseUnknown(options, 'postgresRows', ['client', 'table'])
   const { client, table } = options
-  if (table === undefined) refuseOtherPlace('table', parameterIn(Object(client).options?.connectionString, 'table'), 'alonce')
+  if (table === undefined) {
+    const url: unknown = Object(client).options?.connectionString
+    refuseOtherPlace('table', parameterIn(url, 'table'), 'alonce')
+    refuseOtherPlace('schema', parameterIn(url, 'schema'), 'public')
+  }
   return new PostgresRows(client, statements(table ?? 'alonce'))
 }
 
