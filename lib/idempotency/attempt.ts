@@ -220,7 +220,7 @@ export class Attempt {
   /**
    * Gives the record back, or stores the error, as the policy says. Throw your own error then.
    *
-   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and a newer attempt owns the record, or its own
+   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and a newer attempt may own the record, or its own
    * transaction may be committed
    */
   async fail(error: unknown): Promise<void> {
@@ -230,17 +230,18 @@ export class Attempt {
   async #fail(error: unknown): Promise<void> {
     const policy = this.#judge(error)
     if (policy === 'hold') this.isInDoubt = true
+    const isLate = policy === 'hold' && this.claim.lease.hasEndedEarly
     const transacted = await this.afterTransaction(true)
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
     if (isOpen && policy === 'store') await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
-    if (!transacted) return
+    if (!(transacted || isLate)) return
     const { key, plan } = this.claim.call
     // The payment may be booked, and the caller, or an operation around this one, would take the error for the last word.
     const seemsFinal = (policy === 'hold' ? askWithin(this.handle, () => plan.onError(error)) : policy) === 'store'
-    const within = transacted.outcome === 'completed' && transacted.within
+    const within = transacted?.outcome === 'completed' && transacted.within
     if (seemsFinal && !(within && (await isRolledBack(this.claim, within)))) throw replaced({ key, cause: error })
   }
 
@@ -383,6 +384,6 @@ export class Attempt {
 const replaced = (details: { readonly key: string; readonly cause?: unknown }): AlonceError =>
   new AlonceError(
     'OUTCOME_UNCERTAIN',
-    'Another attempt, or a transaction of this one, may have succeeded. Call again under the same key for the outcome that counts.',
+    'Another attempt, or a transaction of this one, may have succeeded. Call again under the same key.',
     details,
   )

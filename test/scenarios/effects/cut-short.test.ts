@@ -35,7 +35,9 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     const s = await stage(backend)
     const options = { ...base(s.actor()), onCrash: 'hold', onError } as const
     const first = withIdempotency({ ...options, context: s.lambda(5000) }, untilAborted)
-    expect(await s.world.run(outcome(first))).toMatchObject({ error: { message: 'Request was aborted.' } })
+    const thrown = { message: 'Request was aborted.' }
+    const error = onError === 'store' ? { code: 'OUTCOME_UNCERTAIN', cause: thrown } : thrown
+    expect(await s.world.run(outcome(first))).toMatchObject({ error })
     await s.world.advance(LEASE + GRACE)
     const second = withIdempotency(options, () => 'charged again')
     expect(await s.world.run(outcome(second))).toMatchObject(HELD)

@@ -206,6 +206,18 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     },
   )
 
+  test('V6 nor one that stays held because the lease has ended before the transaction: a successor may book', async () => {
+    const s = await effectsStage()
+    const a = s.actor()
+    const held = { ...options(a), timeoutMs: 1000, onCrash: 'hold', onError: 'store' } as const
+    const call = withIdempotency(held, async ({ transact }) => {
+      await sleep(a.store.runtime.timer, 2000)
+      return transact([s.accounts.add('alice', 5)], 'of A').catch(() => Promise.reject(new Error('payment failed')))
+    })
+    const error = { code: 'OUTCOME_UNCERTAIN', cause: { message: 'payment failed' } }
+    expect(await s.world.run(outcome(call))).toMatchObject({ error })
+  })
+
   test('V6 a re-sent transaction that another owner’s record refuses is uncertain', async () => {
     const s = await effectsStage()
     const [a, b] = [s.actor(), s.actor()]
