@@ -2,8 +2,12 @@ import { postgresStore } from 'alonce/postgres'
 import { redisStore } from 'alonce/redis'
 import { Redis } from 'ioredis'
 import pg from 'pg'
+import postgres from 'postgres'
 import { createClient } from 'redis'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
+import { lockKey } from '../../lib/records/key.ts'
+import { PATIENT } from '../support/patience.ts'
+import { serverMissing, serverUrl } from '../support/servers.ts'
 
 const pool = (query: string) => new pg.Pool({ connectionString: `postgres://shop:secret@db/shop?sslmode=disable&${query}` })
 const ioredis = (query: string, keyPrefix = '') => new Redis(`redis://:secret@db?${query}`, { lazyConnect: true, keyPrefix })
@@ -30,4 +34,10 @@ test.each([
   ['that is the default behind its keyPrefix', () => redisStore({ client: ioredis('prefix=shop:alonce:', 'shop:') })],
 ])('a client’s URL may name a place for records if %s', (_when, open) => {
   expect(open).not.toThrow()
+})
+
+test.skipIf(serverMissing('postgres'))('the client postgres fails on ?table=, and the error says where to look', async () => {
+  const client = postgres(`${serverUrl('postgres')}?table=locks`)
+  onTestFinished(() => client.end())
+  await expect(postgresStore({ client, ...PATIENT }).read(lockKey('any'))).rejects.toThrow('out of the URL')
 })

@@ -280,7 +280,12 @@ const LASTING: readonly (readonly [RegExp, ErrorCode, string])[] = [
   [/^42P01$/, 'STORE_NOT_FOUND', 'Name the table that has your records (?table=). For a new store: alonce table create'],
   [/^3F000$/, 'STORE_NOT_FOUND', 'Name the table that has your records (?table=). For a new store, create the schema first.'],
   [/^3D000$/, 'STORE_NOT_FOUND', 'Create the database, or correct its name.'],
-  [/^(28...|42501)$/, 'STORE_DENIED', 'Check the login. The role needs SELECT, INSERT, UPDATE and DELETE on the table.'],
+  [
+    /^(28...|42501)$/,
+    'STORE_DENIED',
+    'Check the login. The role needs SELECT, INSERT, UPDATE and DELETE on the table, and USAGE on its schema.',
+  ],
+  [/^42704$/, 'STORE_SCHEMA', 'Check the table, and take ?table= and ?schema= out of the URL of a client of your own.'],
   [/^(42...|0A000)$/, 'STORE_SCHEMA', 'The table is not one of Alonce, or of another version.'],
 ]
 /**
