@@ -69,14 +69,19 @@ describe('a member’s name, in openStore', () => {
     expect([name.open.mock.calls.length, closed()]).toEqual([5, [1, 1, 1, 1]])
   })
 
-  test.each(['the same database', 'an empty one', 'none'])('costs no working client if it leads to %s', async (which) => {
-    const { world, a, named, closed } = await stage()
-    const name = await named(a)
-    if (which !== 'the same database') name.leadsTo = which === 'none' ? away : new MemoryRows(() => world.now)
-    name.rows.reconnect?.()
-    await world.advance(0)
-    expect([(await identityOf(name.rows)).id, closed()]).toEqual([(await identityOf(a)).id, [0, 1]])
-  })
+  test.each(['the same database', 'an empty one', 'a member of another quorum', 'none'])(
+    'costs no working client if it leads to %s',
+    async (which) => {
+      const { world, a, named, closed } = await stage()
+      const name = await named(a)
+      const empty = () => new MemoryRows(() => world.now)
+      if (which !== 'the same database') name.leadsTo = which === 'none' ? away : empty()
+      if (which === 'a member of another quorum') await founded([name.leadsTo, empty(), empty()])
+      name.rows.reconnect?.()
+      await world.advance(0)
+      expect([(await identityOf(name.rows)).id, closed()]).toEqual([(await identityOf(a)).id, [0, 1]])
+    },
+  )
 
   test('V1 costs no working client if it leads to a member that another name has', async () => {
     const { world, b, c, named } = await stage()

@@ -1,6 +1,6 @@
 import type { Clock } from '../../runtime.ts'
 import type { Rows, Watcher } from '../rows/rows.ts'
-import { identityOf } from './identity.ts'
+import { identityOf, type Shown } from './identity.ts'
 
 interface Opened {
   readonly rows: Rows
@@ -16,17 +16,14 @@ interface Setting {
 /** Between two new clients, in milliseconds. A member that has lost its data has no vote for hours. */
 const PAUSE_MS = 5000
 
-const ignore = (): void => undefined
+const ignore = (): undefined => undefined
 
-const idAt = (rows: Rows): Promise<string | undefined> =>
-  identityOf(rows).then(
-    ({ id }) => id,
-    () => undefined,
-  )
+const isLacking = (id: string | undefined, present: readonly (Shown | undefined)[]): boolean =>
+  id !== undefined && present.some((one) => one?.roster?.ids.includes(id)) && present.every((one) => one?.id !== id)
 
 /**
  * A connection outlives the name that has led to it. So these rows try a new client when the quorum asks for one, and take it if it shows
- * an identity that no client has now: the old one may be the right one, and needed for the majority.
+ * a member that no client has now: the old one may be the right one, and needed for the majority.
  */
 export function reopened(first: Opened, open: () => Promise<Opened>, { clock, seats }: Setting): Opened {
   const { name, maxBodyBytes, maxResultBytes, isSynchronous, queue, purge } = first.rows
@@ -36,8 +33,8 @@ export function reopened(first: Opened, open: () => Promise<Opened>, { clock, se
   let openAtMs = Number.NEGATIVE_INFINITY
   async function change(): Promise<void> {
     const [former, next] = [current, await open()]
-    const [id, ...known] = await Promise.all([next.rows, ...seats].map(idAt))
-    if (id === undefined || known.includes(id)) return next.close()
+    const [shown, ...present] = await Promise.all([next.rows, ...seats].map((rows) => identityOf(rows).catch(ignore)))
+    if (!isLacking(shown?.id, present)) return next.close()
     current = next
     for (const watcher of watchers) current.rows.watch?.(watcher)
     // Commands use the first one's client by itself.
