@@ -202,18 +202,21 @@ export class Attempt {
     throw error
   }
 
-  /** Whether the completion was refused; or has no answer, and the record shows another attempt. */
+  /** Whether the completion was refused; or has no answer, and the record shows another attempt or can't be read. */
   async #wasReplaced(outcome: Completed): Promise<boolean> {
     if (outcome !== 'uncertain') return outcome === 'lost'
     const { owner, started } = this.claim
-    const record = await this.#readRecord()
-    return record?.status === 'completed' ? record.owner !== owner : (record?.attempt ?? 0) > started.attempt
+    return this.#readRecord().then(
+      (record) => (record?.status === 'completed' ? record.owner !== owner : (record?.attempt ?? 0) > started.attempt),
+      () => true,
+    )
   }
 
   /** Not that of another payload, for which the key was used after this attempt's record had expired, or was forgotten. */
   async #readRecord(): Promise<OnceRecord | undefined> {
     const { call, lease } = this.claim
-    const record = await lease.fromOrigin(() => call.plan.store.read(call.key)).catch(() => undefined)
+    const options = { timeoutMs: call.limit.requestMs(this.claim.startTiming().startedAt) }
+    const record = await lease.fromOrigin(() => call.plan.store.read(call.key, options))
     return record?.kind === 'once' && !differs(record, call) ? record : undefined
   }
 
@@ -372,7 +375,7 @@ export class Attempt {
    */
   async #successorsOutcome(): Promise<unknown> {
     const { plan, key, report } = this.claim.call
-    const found = (await this.#readRecord())?.result
+    const found = (await this.#readRecord().catch(() => undefined))?.result
     const recalled = found && (await recall(found, plan.codec, key))
     if (recalled) report('replayed', { reason: 'lost', traceparent: found?.traceparent })
     if (recalled?.kind === 'replay') return recalled.value

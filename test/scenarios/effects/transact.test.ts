@@ -206,6 +206,21 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     },
   )
 
+  test('V6 the look at the record after a transaction in doubt ends within the invocation', async () => {
+    const s = await effectsStage()
+    const a = s.actor()
+    const { timer, clock } = a.store.runtime
+    const away = new AlonceError('STORE_UNAVAILABLE', 'no answer', { maybeApplied: true })
+    const read: Store['read'] = (_key, given) => sleep(timer, given?.timeoutMs ?? 5000).then(() => Promise.reject(away))
+    const store = { ...transacting(a, () => Promise.reject(away)), read }
+    const sinceMs = clock.monotonic()
+    const call = withIdempotency({ ...options(a), store, context: s.lambda(3000) }, ({ transact }) =>
+      transact([s.accounts.add('alice', 5)], 'paid').catch(() => 'paid, perhaps'),
+    )
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN' } })
+    expect(clock.monotonic() - sinceMs).toBeLessThan(3000)
+  })
+
   test('V6 nor one that stays held because the lease has ended before the transaction: a successor may book', async () => {
     const s = await effectsStage()
     const a = s.actor()

@@ -198,6 +198,23 @@ describe.each(backends)('lost answers on $name', (backend) => {
     expect(await s.world.run(withIdempotency(options(b), async () => 'a third run'))).toBe('of B')
   })
 
+  test('I44 and where the record can’t be read then, the caller hears that, and not its own outcome', async () => {
+    const s = await stage(backend)
+    const [a, b] = [s.actor(), s.actor()]
+    const job = work()
+    const read = () => Promise.reject(new AlonceError('STORE_UNAVAILABLE', 'throttled'))
+    const first = withIdempotency({ ...options(a), store: { ...a.store, read } }, job.run)
+    await s.world.run(job.begun)
+    a.wire.inject('drop-request', 'once.complete')
+    job.finish('declined')
+    await s.world.settle()
+    a.client.freeze()
+    await s.world.advance(LEASE + GRACE)
+    await s.world.run(withIdempotency(options(b), async () => 'paid'))
+    a.client.thaw()
+    await expect(s.world.run(first)).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN' })
+  })
+
   test('I44 so is one that the store gave up on and the library sent again', async () => {
     const s = await stage(backend)
     const [a, b] = [s.actor(), s.actor()]
