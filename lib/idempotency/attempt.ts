@@ -1,5 +1,5 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
-import { answered, askHook } from '../events.ts'
+import { answered, askHook, callHook } from '../events.ts'
 import { earlyEndOf } from '../lease/around.ts'
 import type { Signalling } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
@@ -233,19 +233,25 @@ export class Attempt {
   async #fail(error: unknown): Promise<void> {
     const policy = this.#judge(error)
     if (policy === 'hold') this.isInDoubt = true
-    const isLate = policy === 'hold' && this.claim.lease.hasEndedEarly
     const transacted = await this.afterTransaction(true)
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
     if (isOpen && policy === 'store') await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
-    if (!(transacted || isLate)) return
-    const { key, plan } = this.claim.call
-    // The payment may be booked, and the caller, or an operation around this one, would take the error for the last word.
-    const seemsFinal = (policy === 'hold' ? askWithin(this.handle, () => plan.onError(error)) : policy) === 'store'
+    if (!(await this.#wouldMislead(error, policy))) return
+    // Lambda logs no cause, and behind HTTP this becomes a response.
+    callHook('an operation whose outcome is uncertain', () => Promise.reject(error))
+    throw replaced({ key: this.claim.call.key, cause: error })
+  }
+
+  /** The payment may be booked, and the caller, or an operation around this one, would take the error for the last word. */
+  async #wouldMislead(error: unknown, policy: ErrorPolicy): Promise<boolean> {
+    const transacted = this.#transacted
+    const isLate = this.claim.lease.hasEndedEarly && this.#mustStayHeld()
+    if (!((transacted || isLate) && askWithin(this.handle, () => this.claim.seemsFinal(error, policy)))) return false
     const within = transacted?.outcome === 'completed' && transacted.within
-    if (seemsFinal && !(within && (await isRolledBack(this.claim, within)))) throw replaced({ key, cause: error })
+    return isLate || !(within && (await isRolledBack(this.claim, within)))
   }
 
   /** Its failure is no outcome, but what `onCrash` is for. */

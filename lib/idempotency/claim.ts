@@ -114,10 +114,20 @@ export class Claim {
 
   /** What an error of the function or of a step means. Under a hold, nobody can vouch for work that was stopped in the middle. */
   policyFor(error: unknown): ErrorPolicy {
-    const { hold, onError, onUnstorable } = this.call.plan
-    if (hold && (this.lease.hasEndedEarly || readable(() => hasRun(error) || comesOfAbort(error)))) return 'hold'
+    const { onError, onUnstorable } = this.call.plan
+    if (this.#isHeldAnyway(error)) return 'hold'
     if (!hasRun(error)) return onError(error)
     return onUnstorable === 'hold' ? 'store' : 'retry'
+  }
+
+  /** Whether `onError` calls it final, also where its `policy` says otherwise. */
+  seemsFinal(error: unknown, policy: ErrorPolicy): boolean {
+    if (hasRun(error)) return false
+    return (policy === 'hold' && this.#isHeldAnyway(error) ? this.call.plan.onError(error) : policy) === 'store'
+  }
+
+  #isHeldAnyway(error: unknown): boolean {
+    return this.call.plan.hold && (this.lease.hasEndedEarly || readable(() => hasRun(error) || comesOfAbort(error)) === true)
   }
 
   startTiming(): Timing {

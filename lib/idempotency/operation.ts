@@ -56,7 +56,8 @@ export interface Operation {
   /**
    * Writes `items` and completes the operation with `result`, in one DynamoDB transaction: both or neither, and neither when
    * another attempt owns the operation now. Resolves to `result`, which is what the caller gets, whatever the function returns
-   * afterwards; what it throws afterwards reaches the caller, and changes nothing in the record.
+   * afterwards; what it throws afterwards changes nothing in the record, and reaches the caller: if `onError` would store it, as the
+   * `cause` of `OUTCOME_UNCERTAIN`, with a process warning.
    *
    * @param items as for lib-dynamodb's `TransactWriteCommand`; at most 99, and 4 MB
    * @param result what callers get. It is no write: an item, or a list that begins with one, is refused

@@ -97,8 +97,8 @@ export function comesOfAbort(thrown: unknown): boolean {
     if (ABORTS.includes(name) || name === 'TimeoutError' || type === 'aborted') return true
     // Not by its class: another copy of this package has another one.
     if (isAlonceError(error) && reason in CODE) return true
-    // The cause of a failed `reconcile` is the user's error.
-    if ((!isAlonceError(error) || error.option === 'onCrash') && found.size < MAX_CAUSES)
+    // The cause of an uncertain outcome may be the user's error.
+    if ((!isAlonceError(error) || error.code === 'OUTCOME_UNCERTAIN') && found.size < MAX_CAUSES)
       for (const field of [cause, errors ?? aggregated(error), suppressed, disposal, ofVError])
         for (const one of Array.isArray(field) ? Object.values(field) : [field]) found.add(one)
   }

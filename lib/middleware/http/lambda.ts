@@ -27,7 +27,7 @@ export interface HttpAnswer {
  *
  * Refusals are answers, as `application/problem+json`: 400 without a key or with a wrong one, 409 with `Retry-After` while the
  * first request is being handled, 422 when the key was used with another request, 503 when the store can't be reached. What the
- * handler throws comes out unchanged, unless it was to be stored and the attempt was taken over: that is a 503.
+ * handler throws comes out unchanged, unless it was to be stored and may be wrong, as after a takeover: that is a 503.
  *
  * @throws AlonceError `CONFIG_INVALID` at once, for a handler that streams its response too
  *

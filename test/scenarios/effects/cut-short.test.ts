@@ -43,6 +43,28 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(outcome(second))).toMatchObject(HELD)
   })
 
+  test('I45 keeps an operation around it held, though its error comes out only as a cause', async () => {
+    const s = await stage(backend)
+    const outer = { ...base(s.actor()), operation: 'order', onCrash: 'hold' } as const
+    const inner = { ...outer, operation: 'charge', onError: 'store', timeoutMs: 500 } as const
+    const charge = (operation: Operation) =>
+      untilAborted(operation).catch(() => Promise.reject(new Error('provider failed', { cause: operation.signal.reason })))
+    await s.world.run(outcome(withIdempotency(outer, () => withIdempotency(inner, charge))))
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(outcome(withIdempotency(outer, () => 'ordered again')))).toMatchObject(HELD)
+  })
+
+  test('V6 while its failure waits for a step does not pass as final', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const options = { ...base(a), onCrash: 'hold', onError: 'store', timeoutMs: 500 } as const
+    const charge = () => sleep(a.store.runtime.timer, 2000)
+    const call = withIdempotency(options, ({ checkpoint }) =>
+      Promise.all([checkpoint('charge', charge), Promise.reject(new Error('payment failed'))]),
+    )
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN' } })
+  })
+
   test('I52 by timeoutMs is reconciled', async () => {
     const s = await stage(backend)
     const options = { ...base(s.actor()), timeoutMs: 500, onCrash: { reconcile: () => ({ result: 'charged' }) } }

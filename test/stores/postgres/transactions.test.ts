@@ -192,6 +192,40 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     expect(await p.call(() => 'again')).toBe('paid')
   })
 
+  test('a warning tells of an error after the commit that comes out only as a cause', async () => {
+    using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const p = payment()
+    const mailing = (operation: Operation) => p.charge(operation).then(() => Promise.reject(new TypeError('no mailer')))
+    await expect(p.call(mailing, { onError: 'store' })).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN' })
+    expect(warned.mock.calls.join()).toContain('no mailer')
+  })
+
+  test('after the commit, a mistake still says that the function has run: no operation around it runs again', async () => {
+    const p = payment()
+    const mistaken = (operation: Operation) => p.charge(operation).then(function* () {})
+    await expect(p.call(mistaken)).rejects.toMatchObject({ code: 'CONFIG_INVALID', maybeApplied: true })
+  })
+
+  test('onError is asked once about an error after complete', async () => {
+    const p = payment()
+    const onError = vi.fn(() => 'hold')
+    const mailing = (operation: Operation) => p.charge(operation).then(() => Promise.reject(new Error('no mailer')))
+    await expect(p.call(mailing, { onCrash: 'hold', onError })).rejects.toThrow('no mailer')
+    expect(onError).toHaveBeenCalledOnce()
+  })
+
+  test('V6 an error that stays held because the lease has ended does not pass as final, though it was rolled back', async () => {
+    const p = payment()
+    const late = ({ complete, signal }: Operation) =>
+      database.begin(async ({ within }) => {
+        await complete('never', { within })
+        if (!signal.aborted) await once(signal, 'abort')
+        throw new Error('payment failed')
+      })
+    const call = p.call(late, { onCrash: 'hold', onError: 'store', timeoutMs: 2000 })
+    await expect(call).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN' })
+  })
+
   test('I34 an error after a rollback is final, where onError says so', async () => {
     const p = payment()
     const declined = (operation: Operation) =>
