@@ -8,9 +8,10 @@ import Router from '@koa/router'
 import { makeIdempotent } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import fastify from 'fastify'
+import Koa from 'koa'
 import { describe, expect, onTestFinished, test } from 'vitest'
 
-// Express and Koa bring no types.
+// Express brings no types.
 const require = createRequire(import.meta.url)
 const guide = readFileSync(new URL('../../docs/guides/http.md', import.meta.url), 'utf8')
 
@@ -41,7 +42,6 @@ const FRAMEWORKS: Record<string, (addRoute: AddRoute) => Promise<RequestListener
     return app.routing
   },
   async Koa(addRoute) {
-    const Koa = require('koa')
     const router = new Router().use((ctx, next) => Object.assign(ctx.state, { user }) && next())
     addRoute(router)
     return new Koa().use(bodyParser()).use(router.routes()).callback()
