@@ -1,10 +1,9 @@
-import { AlonceError, isAlonceError } from '../errors.ts'
+import { isAlonceError } from '../errors.ts'
 import { answered, askHook, callHook } from '../events.ts'
 import { earlyEndOf } from '../lease/around.ts'
 import type { Signalling } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
-import { differs } from '../records/operation-rules.ts'
-import type { OnceRecord, StoredResult } from '../records/record.ts'
+import type { StoredResult } from '../records/record.ts'
 import { awaitedResultsOf } from '../stores/late-results.ts'
 import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
@@ -13,7 +12,8 @@ import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
-import { errorName, recall, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
+import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
+import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
 import {
   awaitSteps,
   completeInTransaction,
@@ -157,9 +157,9 @@ export class Attempt {
     const isFailure = policy === 'retry' || policy === 'hold'
     const transacted = await this.afterTransaction(isFailure)
     if (transacted) {
-      if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : this.#successorsOutcome())
+      if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : successorsOutcome(this.claim))
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
-      if (transacted.outcome !== 'completed') return isFailure ? value : this.#successorsOutcome()
+      if (transacted.outcome !== 'completed') return isFailure ? value : successorsOutcome(this.claim)
       const { within } = transacted
       if (!within) return transacted.value
       const timing = this.claim.startTiming()
@@ -187,7 +187,7 @@ export class Attempt {
     const timing = this.claim.startTiming()
     const outcome = typeof result === 'string' ? await this.#unstorable(result, timing) : await this.#store(result, timing)
     this.isUnstored = outcome === 'failed' || outcome === 'uncertain'
-    return (await this.#wasReplaced(outcome)) ? this.#successorsOutcome() : value
+    return (await wasReplaced(this.claim, outcome)) ? successorsOutcome(this.claim) : value
   }
 
   /** After a transaction in doubt another attempt may run, and must find the steps that the same outage has missed. */
@@ -200,24 +200,6 @@ export class Attempt {
     if (this.#judge(error) === 'hold') this.isInDoubt = true
     await this.#abandon()
     throw error
-  }
-
-  /** Whether the completion was refused; or has no answer, and the record shows another attempt or can't be read. */
-  async #wasReplaced(outcome: Completed): Promise<boolean> {
-    if (outcome !== 'uncertain') return outcome === 'lost'
-    const { owner, started } = this.claim
-    return this.#readRecord().then(
-      (record) => (record?.status === 'completed' ? record.owner !== owner : (record?.attempt ?? 0) > started.attempt),
-      () => true,
-    )
-  }
-
-  /** Not that of another payload, for which the key was used after this attempt's record had expired, or was forgotten. */
-  async #readRecord(): Promise<OnceRecord | undefined> {
-    const { call, lease } = this.claim
-    const options = { timeoutMs: call.limit.requestMs(this.claim.startTiming().startedAt) }
-    const record = await lease.fromOrigin(() => call.plan.store.read(call.key, options))
-    return record?.kind === 'once' && !differs(record, call) ? record : undefined
   }
 
   /**
@@ -242,7 +224,7 @@ export class Attempt {
     if (!(await this.#wouldMislead(error, policy))) return
     // Lambda logs no cause, and behind HTTP this becomes a response.
     callHook('an operation whose outcome is uncertain', () => Promise.reject(error))
-    throw replaced({ key: this.claim.call.key, cause: error })
+    throw uncertain({ key: this.claim.call.key, cause: error })
   }
 
   /** The payment may be booked, and the caller, or an operation around this one, would take the error for the last word. */
@@ -263,8 +245,8 @@ export class Attempt {
   failForGood(error: unknown): Promise<CallDecision> {
     return this.#endBy(async () => {
       const outcome = await this.#sendError(error)
-      if (!(await this.#wasReplaced(outcome))) return { kind: 'rethrow', error }
-      return { kind: 'replay', value: await this.#successorsOutcome() }
+      if (!(await wasReplaced(this.claim, outcome))) return { kind: 'rethrow', error }
+      return { kind: 'replay', value: await successorsOutcome(this.claim) }
     })
   }
 
@@ -276,7 +258,7 @@ export class Attempt {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
     if (this.#mustStayHeld()) return this.#leave('unknown')
     const outcome = await this.#sendError(error).catch(() => 'failed' as const)
-    if (await this.#wasReplaced(outcome)) throw replaced({ key: this.claim.call.key, cause: error })
+    if (await wasReplaced(this.claim, outcome)) throw uncertain({ key: this.claim.call.key, cause: error })
   }
 
   /** For a function that was never called. Gives the record back, but not one that was held: `reconcile` spoke of a retry now. Never throws. */
@@ -372,27 +354,4 @@ export class Attempt {
       lease.finish('finished')
     }
   }
-
-  /**
-   * This attempt ran past its lease, and a newer one owns the record. What that one has stored is what every other caller
-   * gets, so this caller gets it too.
-   *
-   * @throws AlonceError `OUTCOME_UNCERTAIN` when it has stored nothing yet
-   */
-  async #successorsOutcome(): Promise<unknown> {
-    const { plan, key, report } = this.claim.call
-    const found = (await this.#readRecord().catch(() => undefined))?.result
-    const recalled = found && (await recall(found, plan.codec, key))
-    if (recalled) report('replayed', { reason: 'lost', traceparent: found?.traceparent })
-    if (recalled?.kind === 'replay') return recalled.value
-    if (recalled?.kind === 'rethrow') throw recalled.error
-    throw replaced({ key })
-  }
 }
-
-const replaced = (details: { readonly key: string; readonly cause?: unknown }): AlonceError =>
-  new AlonceError(
-    'OUTCOME_UNCERTAIN',
-    'Another attempt, or a transaction of this one, may have succeeded. Call again under the same key.',
-    details,
-  )

@@ -518,13 +518,13 @@ const bugs = {
     },
     {
       name: 'an attempt that was taken over reports success',
-      find: 'return (await this.#wasReplaced(outcome)) ? this.#successorsOutcome() : value',
+      find: 'return (await wasReplaced(this.claim, outcome)) ? successorsOutcome(this.claim) : value',
       replace: 'return value',
     },
     {
       name: 'an attempt completes again after its transaction',
       find: 'if (!within) return transacted.value',
-      replace: 'if (!within) return this.#successorsOutcome()',
+      replace: 'if (!within) return successorsOutcome(this.claim)',
     },
     {
       name: 'a failure after the transaction abandons the record',
