@@ -109,6 +109,8 @@ export class Session {
   async #open(byDefault: (() => string) | undefined): Promise<Backend> {
     // An empty variable is what a deployment makes of a missing value: it does not ask for the default.
     const isNamed = (this.options.table ?? this.host.env['ALONCE_TABLE'] ?? this.host.env['ALONCE_URL']) !== undefined
+    if (this.options.table !== undefined && this.host.env['ALONCE_URL']?.startsWith('postgres'))
+      this.note('--table names a DynamoDB table, so ALONCE_URL is not used. For a table of PostgreSQL, write ?table= in the URL.')
     const url = this.#url ?? (isNamed ? undefined : byDefault?.())
     return url === undefined ? this.#openTable(this.tableOptions()) : this.#openUrl(addressOf(url))
   }

@@ -290,6 +290,7 @@ describe('the store', () => {
     ['is ALONCE_URL', { ALONCE_URL: unreachable }, [], 1, '127.0.0.1:1 refused'],
     ['is not guessed: two variables', { ALONCE_URL: unreachable, ALONCE_TABLE: 'shop' }, [], 2, 'both set'],
     ['is not guessed: two options', {}, ['--store', unreachable, '--table', 'shop'], 2, 'two stores'],
+    ['is --table, and it says so', { ALONCE_URL: unreachable }, ['--table', 'shop', '--region', ''], 2, 'write ?table='],
     ['has a parameter, no flag', {}, ['--store', 'redis://db?name=a'], 2, '--store has the unknown parameter "name"'],
     ['has no --region of its own', {}, ['--store', unreachable, '--region', 'eu-central-1'], 2, 'belong to --table'],
     ['is not guessed: an empty endpoint', {}, ['--table', 'shop', '--endpoint', ''], 2, '--endpoint is empty'],
@@ -430,12 +431,15 @@ describe('doctor finds what is wrong', () => {
     expect(await wrongWith(redis.url)).toMatchObject({ 'redis.server': { remedy: expect.stringContaining('ACL SETUSER') } })
   })
 
-  test.skipIf(serverMissing('postgres'))('PostgreSQL: a role without rights is no fault of the network', async () => {
+  test.skipIf(serverMissing('postgres')).each([
+    ['table', (role: string) => role],
+    ['schema', (role: string) => `${role}.records`],
+  ])('PostgreSQL: a role without rights on the %s is no fault of the network', async (_what, tableOf) => {
     const [username, client] = [name(), new pg.Pool({ connectionString: serverUrl('postgres') })]
     onTestFinished(() => client.end())
-    await client.query(`${postgresTable(username)}; CREATE ROLE ${username} LOGIN`)
-    const url = Object.assign(new URL(serverUrl('postgres')), { username, search: `table=${username}` })
-    expect(JSON.stringify(await wrongWith(url.href))).toContain('The role needs SELECT')
+    await client.query(`CREATE ROLE ${username} LOGIN; CREATE SCHEMA ${username}; ${postgresTable(tableOf(username))}`)
+    const url = Object.assign(new URL(serverUrl('postgres')), { username, search: `table=${tableOf(username)}` })
+    expect(JSON.stringify(await wrongWith(url.href))).toMatch(/The role needs SELECT.* USAGE on its schema/)
   })
 
   test.skipIf(serverMissing('postgres'))('PostgreSQL: a replica, also with the role of an application', async () => {

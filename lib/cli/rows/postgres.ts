@@ -106,7 +106,11 @@ const IDLE = `SELECT a.pid::text AS pid, max(coalesce(nullif(a.application_name,
 
 export async function postgresFindings({ client, table = 'alonce' }: Postgres): Promise<readonly Finding[]> {
   const ask = askOf(client)
-  const [server = {}] = await ask(SERVER, [table])
+  const [server = {}] = await ask(SERVER, [table]).catch((error) => {
+    const known = failure(error)
+    // Why a server does not answer is told best by its client.
+    throw known.code === 'STORE_DENIED' ? known : error
+  })
   const about = [...serverFindings(server), tableFinding(server, table), ...(await namesakeFindings(ask, table))]
   if (server['found'] === null) return about
   const within = await tableFindings(ask, table, server['sees'] === 'true').catch((error) => Promise.reject(failure(error)))
