@@ -87,7 +87,7 @@ export class Checkpoints {
     const value = own && (await own)
     // Made anew, as for a later attempt: what the code has done to the first value is not in it.
     const text = this.#stored.get(name) ?? (own && this.#encoded.get(name))
-    if (text !== undefined) return (await this.#decode(text)) as Awaited<T>
+    if (text !== undefined) return (await this.#decode(name, text)) as Awaited<T>
     if (own !== undefined) return value as Awaited<T>
     // A step that is under way comes to its end, with those within it.
     const isWithin = outer.some((step) => step.startsWith(owner))
@@ -166,7 +166,7 @@ export class Checkpoints {
   async left(): Promise<{ readonly [name: string]: unknown }> {
     const entries = [...this.#stored].map(async ([name, text]) => [
       name,
-      text === NO_VALUE ? undefined : await this.#decode(text),
+      text === NO_VALUE ? undefined : await this.#decode(name, text),
     ])
     return Object.fromEntries(await Promise.all(entries))
   }
@@ -186,7 +186,7 @@ export class Checkpoints {
     // The store answers again. An event has told of them, and the next step tries once more.
     if (!this.#unsent.has(name) && this.#unsent.size > 0) await this.#catchUpTogether()
     this.#claim.lease.look()
-    return kept === undefined ? value : ((await this.#decode(kept)) as Awaited<T>)
+    return kept === undefined ? value : ((await this.#decode(name, kept)) as Awaited<T>)
   }
 
   /**
@@ -318,11 +318,11 @@ export class Checkpoints {
     return reply.outcome === 'exists' ? reply.value : text
   }
 
-  async #decode(text: string): Promise<unknown> {
+  async #decode(name: string, text: string): Promise<unknown> {
     const { plan, key } = this.#claim.call
     if (text === NO_OUTCOME) throw noOutcome(key)
     const recalled = await recall(storedOf(text), plan.codec, key).catch((cause: unknown) => {
-      const message = 'The step has run, but its value could not be stored, or needs another codec. It will not run again.'
+      const message = `The step "${name}" has run, but its value could not be stored, or needs another codec. It will not run again.`
       throw new AlonceError('RECORD_UNREADABLE', message, { key, cause })
     })
     return recalled.kind === 'replay' ? recalled.value : undefined

@@ -711,7 +711,8 @@ describe.each(backends)('recovery points on $name', (backend) => {
         ran = true
       }),
     )
-    expect(await s.world.run(outcome(next))).toMatchObject({ error: { code: 'RECORD_UNREADABLE' } })
+    const error = { code: 'RECORD_UNREADABLE', message: expect.stringContaining('The step "step" has run') }
+    expect(await s.world.run(outcome(next))).toMatchObject({ error })
     expect(ran).toBe(false)
   })
 
