@@ -2,7 +2,7 @@ import { idempotentBatch } from 'alonce/batch'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
-import { currentOperation, withIdempotency } from '../../../lib/index.ts'
+import { type AlonceEvent, currentOperation, withIdempotency } from '../../../lib/index.ts'
 import { systemRuntime } from '../../../lib/runtime.ts'
 import { postgresStore, postgresTable } from '../../../lib/stores/postgres/store.ts'
 import { type Server, startPostgres } from '../../../scripts/servers.ts'
@@ -79,6 +79,61 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     })
     await expect(failed.finally(() => within.release(true))).rejects.toThrow('afterwards')
     expect(skippedMs).toBe(12_000)
+  })
+
+  test.each([
+    ['seen at the second question, after half a second', 500, 'no money'],
+    ['not seen for two seconds', 2000, 'may have succeeded'],
+  ])('V6 a final error after a rollback that is %s', async (key, awayMs, message) => {
+    let skippedMs = 0
+    let isAway = false
+    const query = async (text: string, values: unknown[]) => {
+      if (!(isAway && text.includes(' AS writer'))) return pool.query(text, values)
+      isAway = false
+      skippedMs += awayMs
+      throw new Error('Connection terminated')
+    }
+    // The error is stored first, so the question that follows it is the one that counts.
+    const onEvent = ({ event }: AlonceEvent) => {
+      isAway ||= event === 'completed'
+    }
+    // It stands still otherwise: a busy machine must not use up the two seconds.
+    const clock = { monotonic: () => skippedMs, wall: () => skippedMs }
+    const store = postgresStore({ client: { query }, runtime: { ...systemRuntime, clock }, ...PATIENT })
+    const within = await pool.connect()
+    const declined = withIdempotency({ store, operation: 'pay', key, onError: 'store', onEvent }, async ({ complete }) => {
+      await within.query('BEGIN')
+      await complete('paid', { within })
+      await within.query('ROLLBACK')
+      throw new Error('no money')
+    })
+    await expect(declined.finally(() => within.release())).rejects.toThrow(message)
+    expect(skippedMs).toBe(awayMs)
+  })
+
+  test('V6 no error passes as final within a transaction around the call, which may yet be committed', async () => {
+    const within = await pool.connect()
+    let skippedMs = 0
+    let isLocked = false
+    // A write would wait for that transaction, until its time is up.
+    const query = async (text: string, values: unknown[]) => {
+      if (!isLocked || text.includes(' AS writer')) return pool.query(text, values)
+      skippedMs += 6000
+      throw new Error('Query read timeout')
+    }
+    const clock = { monotonic: () => performance.now() + skippedMs, wall: () => Date.now() + skippedMs }
+    const store = postgresStore({ client: { query }, runtime: { ...systemRuntime, clock }, ...PATIENT })
+    const options = { store, operation: 'pay', key: 'mail', onError: 'store' } as const
+    await within.query('BEGIN')
+    const mailing = withIdempotency(options, async ({ complete }) => {
+      await complete('paid', { within })
+      isLocked = true
+      throw new Error('no mailer')
+    })
+    await expect(mailing).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN', cause: { message: 'no mailer' } })
+    await within.query('COMMIT').finally(() => within.release())
+    isLocked = false
+    expect(await withIdempotency(options, () => 'another run')).toBe('paid')
   })
 
   test('a success waits for no step in a transaction around the call, which others may be waiting for', async () => {

@@ -234,6 +234,22 @@ describe.skipIf(missing).each(ways)('a transaction of the caller’s through %s'
     await expect(p.call(() => 'again')).rejects.toThrow('no money')
   })
 
+  test('V6 it does not pass as final if only a savepoint is rolled back, and the transaction goes on', async () => {
+    const p = payment()
+    const declined = (operation: Operation) =>
+      database.begin(async ({ within, run }) => {
+        await p.pay({ within, run })
+        await run('SAVEPOINT last')
+        await operation.complete('never', { within })
+        await run('ROLLBACK TO last')
+      })
+    const call = p.call((operation) => declined(operation).then(() => Promise.reject(new Error('no money'))), {
+      onError: 'store',
+    })
+    await expect(call).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN', cause: { message: 'no money' } })
+    expect(await p.paid()).toBe(1)
+  })
+
   test('I34 rolled back, and the function returns as if it were not: nothing is stored, and its caller is told', async () => {
     const p = payment()
     const careless = p.call(async (operation) => {
