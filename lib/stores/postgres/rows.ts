@@ -276,11 +276,13 @@ class PostgresTransaction implements RowsWithin {
 
   async ending(): ReturnType<RowsWithin['ending']> {
     const [ending] = await this.#askOutside(this.#sql.ending, [this.#writer, this.#id])
-    const { writer, whole } = ending ?? {}
+    const { writer, whole, visible } = ending ?? {}
     const { now } = seen(ending)
     // An error aborts the savepoint at once, and the whole only at its ROLLBACK.
     if (writer === 'aborted' && whole === 'in progress') return { state: 'open', now }
     if (writer === 'aborted') return { state: whole === 'aborted' ? 'aborted' : 'unrecorded', now }
-    return { state: writer === 'in progress' ? 'open' : 'ended', now }
+    // PostgreSQL 14.3 calls it committed while it waits for a synchronous replica, and nobody sees its writes.
+    const isOpen = writer === 'in progress' || (whole === 'committed' && visible === 'false')
+    return { state: isOpen ? 'open' : 'ended', now }
   }
 }

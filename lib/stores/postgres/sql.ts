@@ -150,7 +150,8 @@ export function statements(name: string): Statements {
         SELECT FROM ${table} WHERE key = $2 AND version = $3::bigint AND encode(sha256(convert_to(body, 'UTF8')), 'hex') = $4
       ))::text AS there`,
     // The writer first: if it was the transaction that was rolled back, then both were.
-    ending: `${SELECT} ${NOW_MS}::text AS seen, ${statusOf('$1')} AS writer, ${statusOf('$2')} AS whole, ${tag(3)}`,
+    ending: `${SELECT} ${NOW_MS}::text AS seen, ${statusOf('$1')} AS writer, ${statusOf('$2')} AS whole,
+      pg_visible_in_snapshot($2::text::xid8, pg_current_snapshot())::text AS visible, ${tag(3)}`,
   }
 }
 

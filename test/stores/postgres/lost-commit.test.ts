@@ -1,6 +1,6 @@
 import { idempotentBatch } from 'alonce/batch'
 import pg from 'pg'
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
 import { type AlonceEvent, currentOperation, withIdempotency } from '../../../lib/index.ts'
 import { systemRuntime } from '../../../lib/runtime.ts'
@@ -135,6 +135,24 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     isLocked = false
     expect(await withIdempotency(options, () => 'another run')).toBe('paid')
   })
+
+  // PostgreSQL 14.3 does so while COMMIT waits for a synchronous replica.
+  test.each(['BEGIN', 'BEGIN; SAVEPOINT s'])(
+    'V6 a transaction that is called committed before others see it is not taken for rolled back: %s',
+    async (begin) => {
+      await pool.query(`CREATE SCHEMA IF NOT EXISTS early;
+        CREATE OR REPLACE FUNCTION early.pg_xact_status(xid8) RETURNS text LANGUAGE sql AS $$ SELECT 'committed' $$`)
+      const old = new pg.Pool({ connectionString: server.url, options: '-c search_path=early,pg_catalog,public' })
+      onTestFinished(() => old.end())
+      const options = { store: postgresStore({ client: old, ...PATIENT }), operation: 'pay', key: begin }
+      const within = await pool.connect()
+      onTestFinished(() => within.release(true))
+      await within.query(begin)
+      expect(await withIdempotency(options, ({ complete }) => complete('paid', { within }))).toBe('paid')
+      await within.query('COMMIT')
+      expect(await withIdempotency(options, () => 'another run')).toBe('paid')
+    },
+  )
 
   test('a success waits for no step in a transaction around the call, which others may be waiting for', async () => {
     const within = await pool.connect()
