@@ -178,6 +178,19 @@ test('I32 when an `after` answers, an inner operation that fails at its end fail
   await expect(call()).rejects.toMatchObject({ code: 'IN_PROGRESS' })
 })
 
+test.each([
+  ['copies the request onto itself', (request: object) => void Object.assign(request, { ...request }), 1],
+  ['throws undefined', () => Promise.reject(), 2],
+])('I32 after a handler without a result, a middleware %s, and the next answers', async (_what, after, expected) => {
+  let runs = 0
+  const handler = middy<unknown, unknown>(async () => void runs++, aloncePlugin())
+    .use(idempotent({ store: memoryStore(), operation: 'mail', key: () => 1 }))
+    .use({ after: () => 'sent', onError: () => 'not sent' })
+    .after(after)
+  for (const _copy of [1, 2]) await handler({}, { getRemainingTimeInMillis: () => 30_000 } as never)
+  expect(runs).toBe(expected)
+})
+
 test('I32 a middleware’s work is done again if a later one answers early', async () => {
   let credits = 0
   const handler = middy(() => 'report', aloncePlugin())

@@ -150,7 +150,17 @@ function watch(request: MiddyRequest, turn: Turn): void {
     trace.timedOut = true
     return value.outcome
   }
+  // `Object.assign(request, { ...request })` may assign what middy does after `throw undefined`; but also `event`, in the same turn.
+  let isCopying = false
+  const onEvent = (value: unknown): unknown => {
+    isCopying = true
+    queueMicrotask(() => {
+      isCopying = false
+    })
+    return value
+  }
   const onError = (value: unknown): unknown => {
+    if (value === undefined && isCopying) return value
     const error = unwrap(value)
     if (isMiddysTimeout(error)) trace.timedOut = true
     // A middleware that clears the error has handled it; the handler has failed all the same.
@@ -175,6 +185,7 @@ function watch(request: MiddyRequest, turn: Turn): void {
   listenToBoth()
   define(request, 'event', {
     initial: request.event,
+    onSet: onEvent,
     onGet: () => {
       if (!turn.handlerIsNext) return
       turn.handlerIsNext = false
