@@ -28,6 +28,8 @@ test.each([
 test.each([
   ['the store names its table', () => postgresStore({ client: pool('table=app.locks'), table: 'app.locks' })],
   ['the store names its prefix', () => redisStore({ client: ioredis('prefix=shop:'), prefix: 'shop:' })],
+  ['the store names another table', () => postgresStore({ client: pool('table=app.locks'), table: 'alonce' })],
+  ['the store names another prefix', () => redisStore({ client: ioredis('prefix=shop:'), prefix: 'alonce:' })],
   ['that is the default table', () => postgresStore({ client: pool('table=alonce') })],
   ['that is the default schema', () => postgresStore({ client: pool('schema=public') })],
   ['that is the default prefix', () => redisStore({ client: nodeRedis('prefix=alonce%3A') })],
