@@ -76,6 +76,13 @@ describe.each(Object.entries(FRAMEWORKS))('the guide’s route on %s', (framewor
     expect(charged).toEqual([{ cents: 5 }])
   })
 
+  test('takes no form, a part of which would look like a whole one', async () => {
+    const { charged, post } = await shop()
+    expect((await post('cents=12', { ...key, 'Content-Type': 'application/x-www-form-urlencoded' }))[0]).toBeOneOf([400, 415])
+    expect(await post('{"cents":1250}', { ...key, 'Content-Type': 'application/json; charset=utf-8' })).toEqual(paid)
+    expect(charged).toEqual([{ cents: 1250 }])
+  })
+
   test.each([null, '{"cents":5}'])('does not bind the key to the body %s, which no parser has read', async (body) => {
     const { charged, post } = await shop()
     expect((await post(body, key))[0]).toBe(400)
