@@ -1319,6 +1319,12 @@ describe('an upload that breaks off is answered, and leaves its key free: at a r
     ['without a key', { ...failing(undefined), headers: {} }, 408],
     ['at the host’s limit', failing({ status: 413 }), 413],
     ['where the host gives a part', { headers: { ...sent.headers, 'content-length': '9' }, signal: AbortSignal.abort() }, 408],
+    [
+      'where it gives a part, and no signal aborts',
+      { headers: { ...sent.headers, 'content-length': '10' }, body: 'cents=12' },
+      408,
+    ],
+    ['where that part is JSON too', { headers: { ...sent.headers, 'content-length': '4' }, body: '12' }, 408],
     ['where nothing says whether it is a part', { signal: AbortSignal.abort() }, 408],
     ['where the host gives an empty body', { body: '', signal: AbortSignal.abort() }, 408],
   ])('%s', async (_, init, status) => {
@@ -1327,6 +1333,11 @@ describe('an upload that breaks off is answered, and leaves its key free: at a r
     expect([(await pay(new Request(post(), init))).status, handle.mock.calls.length]).toEqual([status, 0])
     expect(await (await pay(post())).text()).toBe('paid')
   })
+})
+
+test('an object of JSON is whole, though an adapter has made it anew without its spaces', async () => {
+  const pay = fetchIdempotency(() => new Response('paid'), options())
+  expect((await pay(post('{"cents":5}', { 'content-length': '14' }))).status).toBe(200)
 })
 
 test('a request that the host can’t make is answered, and a warning tells the cause once, without its URL', async () => {
@@ -1461,4 +1472,22 @@ test('docs/guides/http.md: under Hono’s timeout, a response that is made witho
   await pay.mock.results[0]?.value
   const replay = await within(60_000)
   expect([replay.status, await replay.json(), charge.mock.calls.length]).toEqual([201, { paid: 5 }, 1])
+})
+
+test.each([
+  ['before', '42'],
+  ['within', undefined],
+])('under Hono’s timeout, with a slow login %s it, the route reads the account %s', async (place, expected) => {
+  const [loggedIn, read] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
+  const logIn = async (here: string) => here === place && loggedIn.promise
+  const app = new Hono().use((_c, next) => logIn('before').then(next)).use(timeout(1))
+  app.post('/accounts/:id', async (c) => {
+    await logIn('within')
+    read.resolve(c.req.param('id'))
+    return new Response('paid')
+  })
+  const answer = app.request('/accounts/42', { method: 'POST' })
+  if (place === 'within') expect((await answer).status).toBe(504)
+  loggedIn.resolve()
+  expect(await read.promise).toBe(expected)
 })

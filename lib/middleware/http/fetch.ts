@@ -48,8 +48,9 @@ export function fetchIdempotency<A extends unknown[]>(
     }
     const seen = asked(read.value, request, settings.header)
     // Of a request that has broken off, some adapters give a part, or nothing. The answer to that must not count for its key.
-    if (seen.key.is === 'given' && request.body && mayBeCut(seen.request) && request.signal?.aborted) {
-      warnOfUnread({ message: 'its signal had aborted' })
+    const message = seen.key.is === 'given' && request.body && whyCut(seen.request, request)
+    if (message) {
+      warnOfUnread({ message })
       return answers.problem(brokenOff(settings))
     }
     const isCompared = seen.key.is === 'given' && (settings.fingerprint?.length ?? 2) > 1
@@ -103,9 +104,17 @@ async function requestOf(request: Request): Promise<HttpRequest> {
 
 const isTaken = (message: Request | Response): boolean => message.bodyUsed || message.body?.locked === true
 
-/** Or an adapter has encoded it anew: so this alone refuses nothing. Chunks of HTTP/1.1 that break off fail by themselves. */
-const mayBeCut = ({ body, header }: HttpRequest): boolean =>
-  body.length < Number(header('content-length')[0] ?? (header('transfer-encoding')[0] ? 1 : Number.POSITIVE_INFINITY))
+/** `undefined`: nothing says that the body is only a part. */
+function whyCut({ body, header }: HttpRequest, request: Request): string | undefined {
+  const [length] = header('content-length')
+  // Chunks of HTTP/1.1 that break off fail by themselves.
+  const expected = Number(length ?? (header('transfer-encoding')[0] ? 1 : Number.POSITIVE_INFINITY))
+  if (!(body.length < expected)) return undefined
+  if (request.signal?.aborted) return 'its signal had aborted'
+  // An adapter may have encoded it anew, but no part of an object of JSON is one. An empty body has a rule of its own.
+  const isWhole = (): boolean => typeof readable(() => JSON.parse(new TextDecoder().decode(body))) === 'object'
+  return length === undefined || body.length === 0 || isWhole() ? undefined : 'its body is shorter than it was declared'
+}
 
 /** A `Request` of these two methods never has a body. */
 const isEmptied = ({ method, body, header }: HttpRequest): boolean =>
