@@ -218,10 +218,11 @@ export class Attempt {
     const transacted = await this.afterTransaction(true)
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
-    if (isOpen && policy === 'store') await this.#storeError(error)
+    let isReplaced = false
+    if (isOpen && policy === 'store') isReplaced = await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
-    if (!(await this.#wouldMislead(error, policy))) return
+    if (!(isReplaced || (await this.#wouldMislead(error, policy)))) return
     // Lambda logs no cause, and behind HTTP this becomes a response.
     callHook('an operation whose outcome is uncertain', () => Promise.reject(error))
     throw uncertain({ key: this.claim.call.key, cause: error })
@@ -250,15 +251,19 @@ export class Attempt {
     })
   }
 
-  #sendError(error: unknown): Promise<Completed> {
-    return this.#store(storedError(error, this.claim.call.plan.store.capabilities.maxResultBytes), this.claim.startTiming())
+  async #sendError(error: unknown): Promise<Completed> {
+    const { call, lease } = this.claim
+    const outcome = await this.#store(storedError(error, call.plan.store.capabilities.maxResultBytes), this.claim.startTiming())
+    // The store may be away for this process alone, and another attempt have paid.
+    return outcome === 'failed' && lease.hasEndedEarly ? 'uncertain' : outcome
   }
 
-  async #storeError(error: unknown): Promise<void> {
+  /** Resolves to whether a newer attempt may own the record. */
+  async #storeError(error: unknown): Promise<boolean> {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
-    if (this.#mustStayHeld()) return this.#leave('unknown')
-    const outcome = await this.#sendError(error).catch(() => 'failed' as const)
-    if (await wasReplaced(this.claim, outcome)) throw uncertain({ key: this.claim.call.key, cause: error })
+    if (!this.#mustStayHeld()) return wasReplaced(this.claim, await this.#sendError(error).catch(() => 'failed' as const))
+    this.#leave('unknown')
+    return false
   }
 
   /** For a function that was never called. Gives the record back, but not one that was held: `reconcile` spoke of a retry now. Never throws. */

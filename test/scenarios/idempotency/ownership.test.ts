@@ -1,5 +1,5 @@
 import { currentOperation, makeIdempotent, withIdempotency, withLock } from 'alonce'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { entrances } from './entrances.ts'
 import { type Actor, GRACE, LEASE, outcome, type Stage, stage, work } from './stage.ts'
@@ -95,6 +95,22 @@ describe.each(backends)('ownership on $name', (backend) => {
         : [{ error: declined }, { error: { message: 'declined' } }],
     )
   })
+
+  test.each(['there', 'away'])(
+    'I2 nor is it final if the store is %s after a takeover, and a warning tells of it',
+    async (store) => {
+      using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+      const s = await stage(backend)
+      const [a, declined] = [s.actor(), new Error(`declined while ${backend.name} is ${store}`)]
+      const zombie = await sleeping(s, a, 'store')
+      await s.world.run(withIdempotency(options(s.actor()), () => 'charged'))
+      if (store === 'away') a.wire.cut()
+      a.client.thaw()
+      zombie.fail(declined)
+      expect(await s.world.run(outcome(zombie.call))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN', cause: declined } })
+      expect(warned.mock.calls.join()).toContain(declined.message)
+    },
+  )
 
   test.each(['returned', 'thrown'])(
     'I3 a zombie’s refusal that is %s is not final, also if its first sending is lost',
