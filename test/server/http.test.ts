@@ -56,6 +56,14 @@ test('V1 V3 V6 a lock: the library’s own, known by its owner, and never taken 
   expect(await ask(lock)).toMatchObject({ status: 'free' })
 })
 
+test('a late copy of a request that was refused takes the lock, as the guarantees say', async () => {
+  const { ask } = await served()
+  await ask('/v1/locks/a/acquire', { owner: 'first' })
+  expect(await ask('/v1/locks/a/acquire', { owner: 'late' })).toMatchObject({ status: 'held' })
+  await ask('/v1/locks/a/release', { owner: 'first' })
+  expect(await ask('/v1/locks/a/acquire', { owner: 'late' })).toMatchObject({ status: 'acquired' })
+})
+
 test('a request that comes again after its lease is no grant; a held operation is stuck then', async () => {
   const { ask } = await served()
   await expect.poll(() => ask('/v1/locks/a/acquire', { owner: 'a', leaseMs: 100 })).toMatchObject({ code: 409, status: 'stale' })

@@ -6,7 +6,7 @@ import { serverSettings } from '../../lib/server/options.ts'
 import { bare, type Member, serve } from '../../lib/server/service.ts'
 import { encodeRequest } from '../../lib/stores/raft/codec.ts'
 import { member, newAddress, pay } from './cluster.ts'
-import { alonce, embedded, newFolder, SECRET, serving } from './running.ts'
+import { alonce, embedded, killed, newFolder, SECRET, serving } from './running.ts'
 import { begin, requestOf } from './state/driver.ts'
 
 test('a server that has lost its folder does not overwrite the last good backup', async () => {
@@ -18,6 +18,16 @@ test('a server that has lost its folder does not overwrite the last good backup'
   const [, kept = file] = /is kept as (\S+)\.\n/.exec((await backup(empty)).err) ?? []
   expect(await backup(empty)).toMatchObject({ status: 0, err: '' })
   expect(readFileSync(kept).equals(good)).toBe(true)
+})
+
+test('a client follows a single server that has lost its folder, and warns', async () => {
+  using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const lost = await serving({ listen: await newAddress() })
+  await pay(lost.store, 'first')
+  await killed(lost.running)
+  await serving({ listen: lost.address })
+  await pay(lost.store, 'second')
+  expect(warned).toHaveBeenCalledWith(expect.any(String), expect.objectContaining({ code: 'ALONCE_OTHER_CLUSTER' }))
 })
 
 /** Backs up an empty cluster over the good backup of a lost one. `patch`: code that changes `files`, Node's module, in that process. */
