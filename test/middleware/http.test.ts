@@ -1324,7 +1324,16 @@ describe('an upload that breaks off is answered, and leaves its key free: at a r
       { headers: { ...sent.headers, 'content-length': '10' }, body: 'cents=12' },
       408,
     ],
-    ['where that part is JSON too', { headers: { ...sent.headers, 'content-length': '4' }, body: '12' }, 408],
+    [
+      'where that part is JSON too',
+      { headers: { ...sent.headers, 'content-length': '4', 'content-type': 'application/json' }, body: '12' },
+      408,
+    ],
+    [
+      'where it is the first of some lines of JSON',
+      { headers: { ...sent.headers, 'content-length': '9', 'content-type': 'application/x-ndjson' }, body: '{}\n' },
+      408,
+    ],
     ['where nothing says whether it is a part', { signal: AbortSignal.abort() }, 408],
     ['where the host gives an empty body', { body: '', signal: AbortSignal.abort() }, 408],
   ])('%s', async (_, init, status) => {
@@ -1337,7 +1346,9 @@ describe('an upload that breaks off is answered, and leaves its key free: at a r
 
 test('an object of JSON is whole, though an adapter has made it anew without its spaces', async () => {
   const pay = fetchIdempotency(() => new Response('paid'), options())
-  expect((await pay(post('{"cents":5}', { 'content-length': '14' }))).status).toBe(200)
+  expect(
+    (await pay(post('{"cents":5}', { 'content-length': '14', 'content-type': 'application/json; charset=utf-8' }))).status,
+  ).toBe(200)
 })
 
 test('a request that the host can’t make is answered, and a warning tells the cause once, without its URL', async () => {

@@ -191,6 +191,18 @@ test.each([
   expect(runs).toBe(expected)
 })
 
+test('I32 a handler that throws undefined has failed, also in the turn in which a middleware has set the event', async () => {
+  const failing = vi.fn((): unknown => {
+    throw undefined
+  })
+  const handler = middy(failing, aloncePlugin())
+    .use(idempotent({ store: memoryStore(), operation: 'mail', key: () => 1 }))
+    .before((request) => void Object.assign(request, { event: 'parsed' }))
+    .onError(() => 'not sent')
+  for (const _copy of [1, 2]) await handler({}, { getRemainingTimeInMillis: () => 30_000 } as never)
+  expect(failing).toHaveBeenCalledTimes(2)
+})
+
 test('I32 a middleware’s work is done again if a later one answers early', async () => {
   let credits = 0
   const handler = middy(() => 'report', aloncePlugin())

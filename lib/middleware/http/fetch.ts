@@ -104,6 +104,9 @@ async function requestOf(request: Request): Promise<HttpRequest> {
 
 const isTaken = (message: Request | Response): boolean => message.bodyUsed || message.body?.locked === true
 
+/** Not lines of it, each of which is an object. */
+const JSON_TYPE = /^[^;]*[/+]json\s*(;|$)/i
+
 /** `undefined`: nothing says that the body is only a part. */
 function whyCut({ body, header }: HttpRequest, request: Request): string | undefined {
   const [length] = header('content-length')
@@ -112,7 +115,9 @@ function whyCut({ body, header }: HttpRequest, request: Request): string | undef
   if (!(body.length < expected)) return undefined
   if (request.signal?.aborted) return 'its signal had aborted'
   // An adapter may have encoded it anew, but no part of an object of JSON is one. An empty body has a rule of its own.
-  const isWhole = (): boolean => typeof readable(() => JSON.parse(new TextDecoder().decode(body))) === 'object'
+  const isWhole = (): boolean =>
+    JSON_TYPE.test(header('content-type')[0] ?? '') &&
+    typeof readable(() => JSON.parse(new TextDecoder().decode(body))) === 'object'
   return length === undefined || body.length === 0 || isWhole() ? undefined : 'its body is shorter than it was declared'
 }
 

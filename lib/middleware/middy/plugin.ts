@@ -189,6 +189,7 @@ function watch(request: MiddyRequest, turn: Turn): void {
     onGet: () => {
       if (!turn.handlerIsNext) return
       turn.handlerIsNext = false
+      isCopying = false
       Object.assign(trace, { handlerCalled: true, isEmptied: false, failure: undefined })
       listenToBoth()
     },
