@@ -1,3 +1,4 @@
+import { hasRun } from '../check.ts'
 import { isAlonceError } from '../errors.ts'
 import { answered, askHook, callHook } from '../events.ts'
 import { earlyEndOf } from '../lease/around.ts'
@@ -205,7 +206,7 @@ export class Attempt {
   /**
    * Gives the record back, or stores the error, as the policy says. Throw your own error then.
    *
-   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and a newer attempt may own the record, or its own
+   * @throws AlonceError `OUTCOME_UNCERTAIN` when the error was to be final, and the store has not taken it, or the attempt's own
    * transaction may be committed
    */
   async fail(error: unknown): Promise<void> {
@@ -218,11 +219,11 @@ export class Attempt {
     const transacted = await this.afterTransaction(true)
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
-    let isReplaced = false
-    if (isOpen && policy === 'store') isReplaced = await this.#storeError(error)
+    let isTrue = true
+    if (isOpen && policy === 'store') isTrue = await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
-    if (!(isReplaced || (await this.#wouldMislead(error, policy)))) return
+    if (isTrue && !(await this.#wouldMislead(error, policy))) return
     // Lambda logs no cause, and behind HTTP this becomes a response.
     callHook('an operation whose outcome is uncertain', () => Promise.reject(error))
     throw uncertain({ key: this.claim.call.key, cause: error })
@@ -245,25 +246,25 @@ export class Attempt {
   /** The error is final, whatever the policy. As after `complete`, a newer attempt's outcome counts. @throws as `complete` */
   failForGood(error: unknown): Promise<CallDecision> {
     return this.#endBy(async () => {
-      const outcome = await this.#sendError(error)
-      if (!(await wasReplaced(this.claim, outcome))) return { kind: 'rethrow', error }
+      if (await this.#sendError(error)) return { kind: 'rethrow', error }
       return { kind: 'replay', value: await successorsOutcome(this.claim) }
     })
   }
 
-  async #sendError(error: unknown): Promise<Completed> {
-    const { call, lease } = this.claim
-    const outcome = await this.#store(storedError(error, call.plan.store.capabilities.maxResultBytes), this.claim.startTiming())
-    // The store may be away for this process alone, and another attempt have paid.
-    return outcome === 'failed' && lease.hasEndedEarly ? 'uncertain' : outcome
+  /** Resolves to whether it is the last word. If the store has not taken it, another attempt may pay, or has paid. */
+  async #sendError(error: unknown): Promise<boolean> {
+    const { maxResultBytes } = this.claim.call.plan.store.capabilities
+    const outcome = await this.#store(storedError(error, maxResultBytes), this.claim.startTiming())
+    // A mistake says that the function has run, which an operation around this one must hear.
+    return outcome === 'failed' ? hasRun(error) : !(await wasReplaced(this.claim, outcome))
   }
 
-  /** Resolves to whether a newer attempt may own the record. */
+  /** Resolves to whether the caller may hear it as it is. */
   async #storeError(error: unknown): Promise<boolean> {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
-    if (!this.#mustStayHeld()) return wasReplaced(this.claim, await this.#sendError(error).catch(() => 'failed' as const))
+    if (!this.#mustStayHeld()) return this.#sendError(error).catch(() => false)
     this.#leave('unknown')
-    return false
+    return true
   }
 
   /** For a function that was never called. Gives the record back, but not one that was held: `reconcile` spoke of a retry now. Never throws. */

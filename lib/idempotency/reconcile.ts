@@ -1,4 +1,4 @@
-import { AlonceError, configInvalid, isAlonceError } from '../errors.ts'
+import { type AlonceError, configInvalid, isAlonceError } from '../errors.ts'
 import { callHook } from '../events.ts'
 import type { Fence } from '../records/record.ts'
 import type { Attempt, CallDecision } from './attempt.ts'
@@ -6,6 +6,7 @@ import { giveBack } from './begin.ts'
 import type { Details } from './claim.ts'
 import type { CrashedAttempt, Reconcile, ReconcileDecision } from './crashed-attempt.ts'
 import { downstreamKeys, runWithin } from './operation.ts'
+import { uncertain } from './successor.ts'
 import { unresolved } from './waiting.ts'
 
 /**
@@ -77,10 +78,7 @@ function asUndecided(error: unknown, key: string): AlonceError {
   // Lambda logs no cause, and behind HTTP this becomes a response.
   callHook('reconcile', () => Promise.reject(error))
   const retryAfterMs = isAlonceError(error) ? error.retryAfterMs : undefined
-  const message = 'The reconcile function has failed. Call again under the same key.'
-  const details = { key, cause: error, retryAfterMs, option: 'onCrash' }
-  // Some versions of h3 would take the status of the cause.
-  return Object.assign(new AlonceError('OUTCOME_UNCERTAIN', message, details), { status: 503 })
+  return uncertain({ key, cause: error, retryAfterMs, option: 'onCrash' }, 'The reconcile function has failed.')
 }
 
 async function describe({ claim, checkpoints }: Attempt): Promise<CrashedAttempt> {

@@ -112,6 +112,30 @@ describe.each(backends)('ownership on $name', (backend) => {
     },
   )
 
+  test('V6 an error that the store has not taken is not final: the next attempt may pay', async () => {
+    const s = await stage(backend)
+    const [a, declined] = [s.actor(), Object.assign(new Error('declined'), { status: 402 })]
+    const call = withIdempotency({ ...options(a), onError: 'store' }, () => {
+      a.wire.cut()
+      throw declined
+    })
+    const error = { code: 'OUTCOME_UNCERTAIN', status: 503, cause: declined }
+    expect(await s.world.run(outcome(call))).toMatchObject({ error })
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(withIdempotency(options(s.actor()), () => 'charged'))).toBe('charged')
+  })
+
+  test('a refusal that is returned comes out while the store is away, though another has paid, as the options say', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const zombie = await sleeping(s, a)
+    await s.world.run(withIdempotency(options(s.actor()), () => 'charged'))
+    a.wire.cut()
+    a.client.thaw()
+    zombie.finish('declined')
+    expect(await s.world.run(zombie.call)).toBe('declined')
+  })
+
   test.each(['returned', 'thrown'])(
     'I3 a zombie’s refusal that is %s is not final, also if its first sending is lost',
     async (how) => {

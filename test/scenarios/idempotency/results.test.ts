@@ -303,7 +303,7 @@ describe.each(backends)('results on $name', (backend) => {
     expect(await s.world.run(withIdempotency(options(s.actor()), () => 'ran'))).toBe('ran')
   })
 
-  test('I29 so it does if it can’t be stored, or the failure policy itself throws', async () => {
+  test('I29 so it does if the failure policy itself throws; one that can’t be stored is the cause', async () => {
     const s = await stage(backend)
     const a = s.actor()
     const declined = new Error('declined')
@@ -321,7 +321,7 @@ describe.each(backends)('results on $name', (backend) => {
     expect(await fail({ onError: policy })).toEqual({ error: declined })
     expect((await s.record('charge', 'p1'))?.status).toBeUndefined()
     a.wire.inject('drop-request', 'once.complete', 1000)
-    expect(await fail({ onError: 'store' })).toEqual({ error: declined })
+    expect(await fail({ onError: 'store' })).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN', cause: declined } })
     expect(a.named('completion-failed')).toHaveLength(1)
   })
 
