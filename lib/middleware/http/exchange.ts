@@ -6,6 +6,7 @@ import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
+import { uncertain } from '../../idempotency/successor.ts'
 import { refuseItem, snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
@@ -144,7 +145,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   }
   const [ran] = await Promise.allSettled([runWithin(withWriting(attempt.handle, writing), respond)])
   if (ran.status === 'rejected') return attempt.fail(ran.reason).then(() => Promise.reject(ran.reason), refuse)
-  const { answer, kept, policy, isStream } = ran.value
+  const { answer, kept, policy, isStream, isRefusal } = ran.value
   if (isStillRead(answer)) attempt.silence()
   // A transaction that the handler has not waited for must begin before the attempt ends.
   await reading?.catch(() => undefined)
@@ -158,6 +159,8 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
+  // As a final error that is thrown: another attempt may pay, or has paid.
+  if (isRefusal && attempt.isUnstored) return refuse(uncertain({ key: attempt.handle.key }))
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
@@ -187,6 +190,8 @@ interface Judged {
   readonly kept: unknown
   readonly policy: ResultPolicy
   readonly isStream?: boolean
+  /** A failure that is to be stored. */
+  readonly isRefusal?: boolean
 }
 
 /** The handler has run: whatever is wrong with its answer, a body that breaks off too, does not make it run again. */
@@ -205,7 +210,8 @@ async function judged<A>(
     if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
     if (plan.hold && comesOfStep(status, attempt)) return { kept: answer, policy: 'hold' }
     const keeping = await answers.keep(answer)
-    return keeping === 'streams' ? { kept: answer, policy: 'unstorable', isStream: true } : { ...keeping, policy: 'store' }
+    if (keeping === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
+    return { ...keeping, policy: 'store', isRefusal: status >= 400 }
   } catch (error) {
     return { kept: answer, policy: isAlonceError(error, 'RESULT_TOO_LARGE') ? 'too-large' : 'unstorable' }
   }

@@ -269,6 +269,18 @@ describe.each(places)('$name', (place) => {
     expect([seen.status, problem(seen).code]).toEqual([503, 'OUTCOME_UNCERTAIN'])
   })
 
+  test.each([
+    [402, 503],
+    [201, 201],
+  ])('V6 a %i that the store has not taken comes out as %i: another attempt may pay', async (status, expected) => {
+    const s = await open(place)
+    const cutOff = async (): Promise<Answer> => {
+      s.app.wire.cut()
+      return { status }
+    }
+    expect((await s.serve(cutOff).call(payment())).status).toBe(expected)
+  })
+
   test('I3 an attempt past its lease, while a newer one still runs: 503 with Retry-After, because nobody knows the answer yet', async () => {
     const s = await open(place)
     const [job, newer] = [work<Answer>(), work<Answer>()]
