@@ -1,4 +1,4 @@
-import { callable, MAX_LABEL_CHARS, shortText } from '../check.ts'
+import { callable, isPlain, MAX_LABEL_CHARS, shortText } from '../check.ts'
 import { configInvalid, isAlonceError } from '../errors.ts'
 import { callHook, type OnEvent } from '../events.ts'
 import { aggregated, anyOf, comesOfAbort, type LeaseEndedError, resultOf } from '../lease/ended.ts'
@@ -64,8 +64,8 @@ const LONGEST_TIMER_MS = 2_147_483_647
 export async function electLeader(options: ElectionOptions, handler: LeaderHandler): Promise<void> {
   callable('onLeading', handler?.onLeading ?? null, 'a function, in the second argument: electLeader(options, { onLeading })')
   callable('onLost', handler.onLost ?? undefined)
-  // The name in Kubernetes. A handler may be any object, so other members are not looked at.
-  if (!handler.onLost && 'onStoppedLeading' in handler) throw configInvalid('onStoppedLeading', 'is called onLost here.')
+  const stray = handler.onLost ? undefined : strayHook(handler)
+  if (stray) throw configInvalid(stray, 'is never called. What is to stop a leader is called onLost.')
   const { signal } = options
   const [request] = lockRequests({ ...lockSettings(options, 'electLeader'), waitMs: 0 }, options.key, undefined)
   // Not cut: others may take it for the leader's address.
@@ -83,6 +83,12 @@ export async function electLeader(options: ElectionOptions, handler: LeaderHandl
       await follow(request, outcome.held)
     }
   }
+}
+
+/** An instance may have hooks for others: of it, only the name in Kubernetes counts. */
+function strayHook(handler: LeaderHandler): string | undefined {
+  const names = isPlain(handler) ? Object.keys(handler) : ['onStoppedLeading']
+  return names.find((name) => /^on(?!Leading$)/.test(name) && typeof Reflect.get(handler, name) === 'function')
 }
 
 export interface Leader {

@@ -160,9 +160,20 @@ test('changing the options afterwards changes nothing', async () => {
   expect(await locked('x')).toMatchObject({ holder: { label: 'one' } })
 })
 
-test('a leader that would stop by the name that Kubernetes has for onLost is refused', async () => {
-  const handler = { onLeading: () => undefined, onStoppedLeading: () => undefined }
+test.each(['onStoppedLeading', 'onLoss', 'onlost'])('a leader that would stop by %s, for onLost, is refused', async (option) => {
+  const handler = { onLeading: () => undefined, [option]: () => undefined }
   const options = { store: memoryStore(), key: 'k', signal: AbortSignal.abort() }
-  await expect(electLeader(options, handler)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'onStoppedLeading' })
-  await expect(electLeader(options, { ...handler, onLost: handler.onStoppedLeading })).resolves.toBeUndefined()
+  await expect(electLeader(options, handler)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option })
+  await expect(electLeader(options, { ...handler, onLost: () => undefined })).resolves.toBeUndefined()
+})
+
+test('a leader may be an instance with other handlers, but not with the name that Kubernetes has for onLost', async () => {
+  class Worker {
+    onLeading = () => undefined
+    onMessage = () => undefined
+  }
+  const options = { store: memoryStore(), key: 'k', signal: AbortSignal.abort() }
+  await expect(electLeader(options, new Worker())).resolves.toBeUndefined()
+  const stopping = Object.assign(new Worker(), { onStoppedLeading: () => undefined })
+  await expect(electLeader(options, stopping)).rejects.toMatchObject({ option: 'onStoppedLeading' })
 })
