@@ -58,6 +58,11 @@ else {
     await expect(rows.load('silent')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
     expect(await rows.load('silent')).toMatchObject({ row: undefined })
   })
+  test('the store for MySQL reads nothing from a former primary, whose rows may be old', async () => {
+    await pool.query('SET GLOBAL read_only = 1')
+    onTestFinished(async () => void (await pool.query('SET GLOBAL read_only = 0')))
+    await expect(new MysqlRows(pool).load('old')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
   test('the store for MySQL commits also on a server whose autocommit is off', async () => {
     await pool.query('SET GLOBAL autocommit = 0')
     onTestFinished(async () => void (await pool.query('SET GLOBAL autocommit = 1')))
@@ -100,16 +105,6 @@ else {
     await pool.query('SET GLOBAL TRANSACTION ISOLATION LEVEL READ UNCOMMITTED')
     onTestFinished(async () => void (await pool.query('SET GLOBAL TRANSACTION ISOLATION LEVEL REPEATABLE READ')))
     expect(await (await beside(...UNCOMMITTED)).load('locked')).toMatchObject({ row: undefined })
-  })
-  test('the store for MySQL reads from a server that takes no writes, as in a switchover', async () => {
-    await pool.query(
-      'GRANT SELECT, INSERT, UPDATE ON alonce TO reader@localhost IDENTIFIED BY "p", reader@`127.0.0.1` IDENTIFIED BY "p"',
-    )
-    await pool.query('SET GLOBAL read_only = 1')
-    onTestFinished(async () => void (await pool.query('SET GLOBAL read_only = 0')))
-    const own = storePool(Object.assign(new URL(server.url), { username: 'reader', password: 'p' }).href)
-    onTestFinished(() => own.end())
-    expect(await new MysqlRows(own).load('k')).toMatchObject({ row: undefined })
   })
   test('I33 the store for MySQL does not take a dialect in which its statements are wrong for an outage', async () => {
     const single = createPool({ uri: server.url, connectionLimit: 1 })
