@@ -47,8 +47,8 @@ export class Attempt {
   readonly handle: Operation
   /** It may have had its effect: under a hold, only a result ends it now. */
   isInDoubt = false
-  /** Its result has not been seen to reach the store: another attempt may run. */
-  isUnstored = false
+  /** Why its result has not been seen to reach the store: another attempt may run. */
+  unstored: 'unanswered' | 'given-back' | undefined
   /** The caller's transaction has not been seen to commit: its writes may never happen. */
   isUncommitted = false
   #checkpoints: Checkpoints | undefined
@@ -187,7 +187,7 @@ export class Attempt {
     // Only now: the time that encoding takes is not the store's.
     const timing = this.claim.startTiming()
     const outcome = typeof result === 'string' ? await this.#unstorable(result, timing) : await this.#store(result, timing)
-    this.isUnstored = outcome === 'failed' || outcome === 'uncertain'
+    if (outcome === 'failed' || outcome === 'uncertain') this.unstored ??= 'unanswered'
     return (await wasReplaced(this.claim, outcome)) ? successorsOutcome(this.claim) : value
   }
 
@@ -247,7 +247,7 @@ export class Attempt {
   failForGood(error: unknown): Promise<CallDecision> {
     return this.#endBy(async () => {
       if (await this.#sendError(error)) return { kind: 'rethrow', error }
-      return { kind: 'replay', value: await successorsOutcome(this.claim) }
+      return { kind: 'replay', value: await successorsOutcome(this.claim, { cause: error }) }
     })
   }
 
@@ -309,6 +309,7 @@ export class Attempt {
   /** It has run, and there will be nothing to replay. */
   async #unstorable(code: UnstorableCode, timing: Timing): Promise<Completed> {
     if (this.claim.call.plan.onUnstorable === 'hold') return this.#store(unstorable(code), timing, code)
+    this.unstored = 'given-back'
     await this.#abandon(code)
     return 'failed'
   }

@@ -21,14 +21,14 @@ export async function wasReplaced(claim: Claim, outcome: Completed): Promise<boo
  *
  * @throws AlonceError `OUTCOME_UNCERTAIN` when it has stored nothing yet
  */
-export async function successorsOutcome(claim: Claim): Promise<unknown> {
+export async function successorsOutcome(claim: Claim, own?: { readonly cause: unknown }): Promise<unknown> {
   const { plan, key, report } = claim.call
   const found = (await readRecord(claim).catch(() => undefined))?.result
   const recalled = found && (await recall(found, plan.codec, key))
   if (recalled) report('replayed', { reason: 'lost', traceparent: found?.traceparent })
   if (recalled?.kind === 'replay') return recalled.value
   if (recalled?.kind === 'rethrow') throw recalled.error
-  throw uncertain({ key })
+  throw uncertain({ key, ...own })
 }
 
 /** Not that of another payload, for which the key was used after this attempt's record had expired, or was forgotten. */

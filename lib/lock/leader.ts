@@ -88,7 +88,7 @@ export async function electLeader(options: ElectionOptions, handler: LeaderHandl
 /** An instance may have hooks for others: of it, only the name in Kubernetes counts. */
 function strayHook(handler: LeaderHandler): string | undefined {
   const names = isPlain(handler) ? Object.keys(handler) : ['onStoppedLeading']
-  return names.find((name) => /^on(?!Leading$)/.test(name) && typeof Reflect.get(handler, name) === 'function')
+  return names.find((name) => /^on(?!Leading$)([A-Z]|lost$)/.test(name) && typeof Reflect.get(handler, name) === 'function')
 }
 
 export interface Leader {

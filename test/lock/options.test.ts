@@ -161,7 +161,7 @@ test('changing the options afterwards changes nothing', async () => {
 })
 
 test.each(['onStoppedLeading', 'onLoss', 'onlost'])('a leader that would stop by %s, for onLost, is refused', async (option) => {
-  const handler = { onLeading: () => undefined, [option]: () => undefined }
+  const handler = { onLeading: () => undefined, once: () => undefined, [option]: () => undefined }
   const options = { store: memoryStore(), key: 'k', signal: AbortSignal.abort() }
   await expect(electLeader(options, handler)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option })
   await expect(electLeader(options, { ...handler, onLost: () => undefined })).resolves.toBeUndefined()

@@ -1,4 +1,5 @@
 import { AsyncResource } from 'node:async_hooks'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -1501,4 +1502,26 @@ test.each([
   if (place === 'within') expect((await answer).status).toBe(504)
   loggedIn.resolve()
   expect(await read.promise).toBe(expected)
+})
+
+test('a refusal that is too large to store comes out as it is: each retry would get a 503 too', async () => {
+  const refuse = () => new Response(randomBytes(7_000_000), { status: 422 })
+  const pay = fetchIdempotency(refuse, { ...options(), onUnstorable: 'retry', onEvent: () => undefined })
+  expect((await pay(post())).status).toBe(422)
+})
+
+test('V6 a 402 that reconcile finds is a 503 while the store does not take it: the next one may say "retry"', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const store = faultyStore(memoryStore({ runtime }))
+  const reconcile = () => {
+    store.wire.cut()
+    return { result: new Response(null, { status: 402 }) }
+  }
+  const settings = { ...options(), store, leaseMs: 1000, onCrash: { reconcile }, onEvent: () => undefined }
+  const pay = fetchIdempotency(() => new Response(null, { status: 502 }), settings)
+  await world.run(pay(post()))
+  await world.advance(5000)
+  const answer = await world.run(pay(post()))
+  expect([answer.status, await answer.json()]).toMatchObject([503, { code: 'OUTCOME_UNCERTAIN' }])
 })

@@ -147,7 +147,7 @@ const UNCOMMITTED =
 
 function ranIn(attempt: Attempt): Ran {
   if (attempt.isUncommitted) throw new AlonceError('OUTCOME_UNCERTAIN', UNCOMMITTED, { key: attempt.handle.key })
-  return attempt.isUnstored ? 'unstored' : undefined
+  return attempt.unstored ? 'unstored' : undefined
 }
 
 /** Its result is not kept: nobody is there to get it, and a record without one is small. */

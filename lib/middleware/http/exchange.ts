@@ -65,8 +65,11 @@ export async function exchange<A>(
     return refuse(error)
   }
   switch (begun.kind) {
-    case 'replay':
-      return answers.replay(begun.value)
+    case 'replay': {
+      const answer = answers.replay(begun.value)
+      const doubt = begun.attempt && doubtOf(begun.attempt, answers.status(answer))
+      return doubt ? refuse(doubt) : answer
+    }
     case 'rethrow':
       return refuse(begun.error)
     case 'unprotected':
@@ -145,7 +148,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   }
   const [ran] = await Promise.allSettled([runWithin(withWriting(attempt.handle, writing), respond)])
   if (ran.status === 'rejected') return attempt.fail(ran.reason).then(() => Promise.reject(ran.reason), refuse)
-  const { answer, kept, policy, isStream, isRefusal } = ran.value
+  const { answer, kept, policy, isStream, status } = ran.value
   if (isStillRead(answer)) attempt.silence()
   // A transaction that the handler has not waited for must begin before the attempt ends.
   await reading?.catch(() => undefined)
@@ -159,11 +162,15 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
-  // As a final error that is thrown: another attempt may pay, or has paid.
-  if (isRefusal && attempt.isUnstored) return refuse(uncertain({ key: attempt.handle.key }))
+  const doubt = doubtOf(attempt, status)
+  if (doubt) return refuse(doubt)
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
+
+/** A refusal that the store has not taken is no more final than such an error: another attempt may pay, or has paid. */
+const doubtOf = ({ unstored, handle }: Attempt, status: number | 'streams' | undefined): AlonceError | undefined =>
+  unstored === 'unanswered' && Number(status) >= 400 ? uncertain({ key: handle.key }) : undefined
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */
 const withWriting = (handle: Operation, writing: Writing): Operation =>
@@ -190,8 +197,8 @@ interface Judged {
   readonly kept: unknown
   readonly policy: ResultPolicy
   readonly isStream?: boolean
-  /** A failure that is to be stored. */
-  readonly isRefusal?: boolean
+  /** Of an answer that is to be stored. */
+  readonly status?: number
 }
 
 /** The handler has run: whatever is wrong with its answer, a body that breaks off too, does not make it run again. */
@@ -211,7 +218,7 @@ async function judged<A>(
     if (plan.hold && comesOfStep(status, attempt)) return { kept: answer, policy: 'hold' }
     const keeping = await answers.keep(answer)
     if (keeping === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
-    return { ...keeping, policy: 'store', isRefusal: status >= 400 }
+    return { ...keeping, policy: 'store', status }
   } catch (error) {
     return { kept: answer, policy: isAlonceError(error, 'RESULT_TOO_LARGE') ? 'too-large' : 'unstorable' }
   }

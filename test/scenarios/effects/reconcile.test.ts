@@ -153,6 +153,18 @@ describe.each(backends)('what became of a crashed attempt, on $name', (backend) 
     expect(await s.world.run(call(c))).toBe('run')
   })
 
+  test('V6 its { error } is not final if the store has not taken it', async () => {
+    const s = await stage(backend)
+    await crash(s)
+    const [b, error] = [s.actor(), new Error('declined')]
+    const cutOff = () => {
+      b.wire.cut()
+      return { error }
+    }
+    const call = withIdempotency(reconciling(b, cutOff), async () => 'run')
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN', cause: error } })
+  })
+
   test('it fails: its error comes out, nothing runs, and the record stays held', async () => {
     const s = await stage(backend)
     await crash(s)
