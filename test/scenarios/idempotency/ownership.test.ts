@@ -125,6 +125,16 @@ describe.each(backends)('ownership on $name', (backend) => {
     expect(await s.world.run(withIdempotency(options(s.actor()), () => 'charged'))).toBe('charged')
   })
 
+  test('a mistake that the store has not taken still says that the function has run', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    const call = withIdempotency(options(a), async () => {
+      a.wire.cut()
+      return (function* () {})()
+    })
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'CONFIG_INVALID', maybeApplied: true } })
+  })
+
   test('a refusal that is returned comes out while the store is away, though another has paid, as the options say', async () => {
     const s = await stage(backend)
     const a = s.actor()
