@@ -243,10 +243,11 @@ export class Attempt {
     return this.claim.call.plan.hold && (this.isInDoubt || this.checkpoints.unknown.size > 0)
   }
 
-  /** The error is final, whatever the policy. As after `complete`, a newer attempt's outcome counts. @throws as `complete` */
+  /** The error is final, whatever the policy, unless a newer attempt or a transaction came first. @throws as `complete` */
   failForGood(error: unknown): Promise<CallDecision> {
     return this.#endBy(async () => {
-      if (await this.#sendError(error)) return { kind: 'rethrow', error }
+      const transacted = await this.afterTransaction(true)
+      if ((await this.#sendError(error)) && !transacted) return { kind: 'rethrow', error }
       return { kind: 'replay', value: await successorsOutcome(this.claim, { cause: error }) }
     })
   }
@@ -264,7 +265,7 @@ export class Attempt {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
     if (!this.#mustStayHeld()) return this.#sendError(error).catch(() => false)
     this.#leave('unknown')
-    return true
+    return hasRun(error)
   }
 
   /** For a function that was never called. Gives the record back, but not one that was held: `reconcile` spoke of a retry now. Never throws. */

@@ -28,7 +28,7 @@ export interface WithIdempotencyOptions extends Omit<IdempotencyOptions<[]>, 'ke
  * Runs `fn` now, unless it has run before under this key: then its earlier result is returned, as a fresh copy.
  *
  * @throws AlonceError `IN_PROGRESS`, `FINGERPRINT_MISMATCH`, `KEY_MISSING`, … and whatever `fn` throws, unchanged; but
- * `OUTCOME_UNCERTAIN` in place of an error that was to be stored, if the store has not taken it, the attempt is held past its lease, or its
+ * `OUTCOME_UNCERTAIN` in place of an error that was to be stored, if the store has not taken it, the attempt stays held, or its
  * transaction may be committed
  *
  * @example

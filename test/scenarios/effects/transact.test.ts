@@ -45,7 +45,7 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     await expect(s.world.run(paid)).rejects.toMatchObject({ code: 'TRANSACTION_REFUSED', index: 1 })
   })
 
-  test('I34 an error of reconcile after its transaction reaches one caller only', async () => {
+  test('I34 an error of reconcile after its transaction reaches nobody: that has booked', async () => {
     const s = await effectsStage()
     const error = new Error('declined')
     const reconcile = () =>
@@ -58,7 +58,7 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
       )
     await pay()
     await s.world.advance(LEASE + GRACE)
-    expect([await pay(), await pay()]).toEqual([{ error }, { value: 'booked' }])
+    expect([await pay(), await pay()]).toEqual([{ value: 'booked' }, { value: 'booked' }])
   })
 
   test('I34 an item that has grown too large is no condition that does not hold', async () => {

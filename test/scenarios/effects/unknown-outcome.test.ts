@@ -64,6 +64,27 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     expect(await s.world.run(outcome(order()))).toMatchObject(HELD)
   })
 
+  test.each([
+    ['whose outcome is unknown', () => reset],
+    ['that the store has not taken', (a: Actor) => () => a.wire.cut()],
+  ])('V6 a decline is not final after a step %s: reconcile may find the payment', async (_, step) => {
+    const s = await stage(backend)
+    const [a, declined] = [s.actor(), new Error('declined')]
+    const options = (actor: Actor) => ({
+      ...base(actor),
+      key: 'p1',
+      onCrash: { reconcile: () => ({ result: 'found' }) },
+      onError: (error: unknown): ErrorPolicy => (error === declined ? 'store' : 'hold'),
+    })
+    const call = withIdempotency(options(a), async ({ checkpoint }) => {
+      await Promise.allSettled([checkpoint<unknown>('charge', step(a))])
+      throw declined
+    })
+    expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN', cause: declined } })
+    await s.world.advance(LEASE + GRACE)
+    expect(await s.world.run(withIdempotency(options(s.actor()), () => 'ran'))).toBe('found')
+  })
+
   test('I30 is stored where a function says hold, and there is no onCrash to leave it to', async () => {
     const s = await stage(backend)
     const options = { ...base(s.actor()), key: 'p1', onCrash: undefined, onError: (): ErrorPolicy => 'hold' }

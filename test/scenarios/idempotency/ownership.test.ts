@@ -125,6 +125,25 @@ describe.each(backends)('ownership on $name', (backend) => {
     expect(await s.world.run(withIdempotency(options(s.actor()), () => 'charged'))).toBe('charged')
   })
 
+  test('V6 an operation around it does not store that either: it repeats what is in no checkpoint', async () => {
+    const s = await stage(backend)
+    const [a, done] = [s.actor(), [] as string[]]
+    const order = (pay: () => Promise<string>) =>
+      withIdempotency({ ...options(s.actor()), operation: 'order', onError: 'store' }, async ({ checkpoint }) => {
+        await checkpoint('step', () => done.push('step'))
+        done.push('bare')
+        return pay()
+      })
+    const declined = () =>
+      withIdempotency({ ...options(a), onError: 'store' }, () => {
+        a.wire.cut()
+        throw new Error('declined')
+      })
+    expect(await s.world.run(outcome(order(declined)))).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN' } })
+    expect(await s.world.run(order(async () => 'charged'))).toBe('charged')
+    expect(done).toEqual(['step', 'bare', 'bare'])
+  })
+
   test('a mistake that the store has not taken still says that the function has run', async () => {
     const s = await stage(backend)
     const a = s.actor()
