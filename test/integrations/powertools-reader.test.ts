@@ -120,6 +120,23 @@ describe.skipIf(dynamodbMissing !== undefined)(
       expect(book).toHaveBeenCalledTimes(2)
     })
 
+    test.each([
+      ['finds the old record', 'toSorted', 'old'],
+      ['hides it, as the guide says', 'sort', 'new'],
+    ] as const)('a fingerprint %s, with %s', async (_, sort, expected) => {
+      const payment = { ...fresh(), items: ['b', 'a'] }
+      await old(() => 'old', { eventKeyJmesPath: '[id, items]' })(structuredClone(payment))
+      const payload = ({ id, items }: typeof payment) => [id, items]
+      const pay = makeIdempotent((_payment: typeof payment) => 'new', {
+        store: memoryStore(),
+        operation: 'pay',
+        key: ({ id }) => id,
+        fingerprint: ({ items }) => items[sort](),
+        predecessor: powertoolsReader({ tableName, keyPrefix: FUNCTION, payload, client }),
+      })
+      expect(await pay(payment)).toBe(expected)
+    })
+
     test('a batch books what the old function has only charged, if the charge alone has the predecessor', async () => {
       const payment = fresh()
       await old(() => 'charged')(payment)

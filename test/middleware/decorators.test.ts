@@ -69,6 +69,29 @@ describe.each(standards)('decorators of the $standard standard', ({ standard, ex
     if (minify) expect(readFileSync(outfile, 'utf8')).not.toMatch(/class (Till|SelfCheckout)/)
     expect(await printedBy(outfile)).toEqual(printed)
   })
+
+  test('a method that a static field or block binds is bare in the legacy standard, as the guide says', async () => {
+    const contents = `
+      import { Idempotent } from 'alonce/decorators'
+      import { memoryStore } from 'alonce/memory'
+      const bound = []
+      let runs = 0
+      class Till {
+        constructor() { bound.push(this.charge.bind(this)) }
+        @Idempotent({ store: memoryStore(), operation: 'charge', key: (id) => id })
+        async charge(id) { return ++runs }
+        static instance = new Till()
+        static { bound.push(Till.prototype.charge.bind(Till.instance)) }
+      }
+      const twice = []
+      for (const [id, charge] of bound.entries()) twice.push(await charge(id) !== await charge(id))
+      console.log(JSON.stringify(twice))`
+    const outfile = join(folder, `static-${standard}.mjs`)
+    const stdin = { contents, loader: 'ts', resolveDir: folder } as const
+    const tsconfigRaw = { compilerOptions: { experimentalDecorators } }
+    await build({ stdin, format: 'esm', target: 'es2025', outfile, tsconfigRaw })
+    expect(await printedBy(outfile)).toEqual([experimentalDecorators, experimentalDecorators])
+  })
 })
 
 test('without a bundler, vitest’s own run of the subject prints the same', async () => {
