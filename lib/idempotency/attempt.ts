@@ -257,7 +257,7 @@ export class Attempt {
     const { maxResultBytes } = this.claim.call.plan.store.capabilities
     const outcome = await this.#store(storedError(error, maxResultBytes), this.claim.startTiming())
     // A mistake says that the function has run, which an operation around this one must hear.
-    return outcome === 'failed' ? hasRun(error) : !(await wasReplaced(this.claim, outcome))
+    return outcome === 'completed' || (hasRun(error) && !(await wasReplaced(this.claim, outcome)))
   }
 
   /** Resolves to whether the caller may hear it as it is. */

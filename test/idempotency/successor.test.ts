@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { AlonceError, currentOperation, makeIdempotent, type Store } from '../../lib/index.ts'
+import { AlonceError, currentOperation, makeIdempotent, type Store, withIdempotency } from '../../lib/index.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
@@ -42,4 +42,26 @@ test('I3 nor does one whose completion got no answer until the key was used anew
   }
   const calls = [payOn(deaf)(100), sleep(runtime.timer, 2000).then(() => payOn(real)(9900))]
   expect(await world.run(Promise.all(calls))).toEqual(['receipt for 100', 'receipt for 9900'])
+})
+
+test('V6 an error is not final if the store refuses its second sending: an operator has forgotten the record', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const real = memoryStore({ runtime })
+  const lossy: Store = {
+    name: 'lossy',
+    runtime,
+    capabilities: real.capabilities,
+    now: (at) => real.now(at),
+    read: (key) => real.read(key),
+    async execute(command, options) {
+      if (command.type !== 'once.complete' || options?.resent) return real.execute(command, options)
+      real.delete(command.key)
+      throw new AlonceError('STORE_UNAVAILABLE', 'timed out', { maybeApplied: true })
+    },
+  }
+  const declined = new Error('declined')
+  const options = { store: lossy, operation: 'pay', key: 'cart', onError: 'store', onEvent: () => undefined } as const
+  const call = withIdempotency(options, () => Promise.reject(declined))
+  await expect(world.run(call)).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN', cause: declined })
 })

@@ -162,15 +162,20 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
-  const doubt = doubtOf(attempt, status)
+  const doubt = doubtOf(attempt, status, offered && answers.status(offered.answer))
   if (doubt) return refuse(doubt)
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
 
-/** A refusal that the store has not taken is no more final than such an error: another attempt may pay, or has paid. */
-const doubtOf = ({ unstored, handle }: Attempt, status: number | 'streams' | undefined): AlonceError | undefined =>
-  unstored === 'unanswered' && Number(status) >= 400 ? uncertain({ key: handle.key }) : undefined
+/**
+ * A refusal that the store has not taken is no more final than such an error: another attempt may pay, or has paid. But the one that
+ * was `offered` to a transaction comes out: that may be around the call, and would be rolled back for a 503 each time.
+ */
+function doubtOf({ unstored, isUncommitted, handle }: Attempt, status: unknown, offered?: unknown): AlonceError | undefined {
+  const isOpen = unstored === 'unanswered' || (isUncommitted && status !== offered)
+  return isOpen && Number(status) >= 400 ? uncertain({ key: handle.key }) : undefined
+}
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */
 const withWriting = (handle: Operation, writing: Writing): Operation =>

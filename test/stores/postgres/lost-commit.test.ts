@@ -1,4 +1,5 @@
 import { idempotentBatch } from 'alonce/batch'
+import { fetchIdempotency } from 'alonce/http'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { onceKey } from '../../../lib/idempotency/key.ts'
@@ -200,6 +201,22 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     const answer = await handler({ Records } as never, {} as never).finally(() => within.release(true))
     expect(reconcile).toHaveBeenCalledOnce()
     expect(answer).toEqual({ batchItemFailures: [{ itemIdentifier: 'm' }] })
+  })
+
+  test.each([
+    [201, 402, 503],
+    [402, 402, 402],
+    [201, 201, 201],
+  ])('V6 while a %i may yet be committed, a %i is answered as %i', async (completed, returned, answered) => {
+    const within = await pool.connect()
+    const withoutCommit = async () => {
+      await within.query('BEGIN')
+      await currentOperation().complete(new Response(null, { status: completed }), { within })
+      return new Response(null, { status: returned })
+    }
+    const pay = fetchIdempotency(withoutCommit, { store: postgresStore({ client: pool, ...PATIENT }), operation: 'pay' })
+    const request = new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': `${completed}-${returned}` } })
+    expect((await pay(request).finally(() => within.release(true))).status).toBe(answered)
   })
 
   test.each([0, 5])('V6 is refused after a crash, and %i transactions that may have taken its number', async (key) => {
