@@ -2,6 +2,12 @@ import { describe, expect, test } from 'vitest'
 import { AlonceError, InvariantError, invariant, isAlonceError } from '../lib/errors.ts'
 
 describe('errors', () => {
+  test('are not known again from another thread, or within another error, as the guide to keys says', () => {
+    const busy = new AlonceError('IN_PROGRESS', 'busy')
+    const carriers = [structuredClone(busy), new AggregateError([busy]), new SuppressedError(new Error('disposal'), busy)]
+    expect(carriers.filter((error) => isAlonceError(error))).toEqual([])
+  })
+
   test('carry what an HTTP framework needs: status, whether to show the message, when to come back', () => {
     const held = new AlonceError('LOCK_HELD', 'held', { retryAfterMs: 1500 })
     expect(held).toMatchObject({ statusCode: 409, expose: true, headers: { 'Retry-After': '2' }, retryAfterMs: 1500 })

@@ -9,6 +9,7 @@ import { readClock } from '../stores/server-clock.ts'
 import { type Call, Claim, type GrantedBegin, type Report } from './claim.ts'
 import { refuseOwnAttempt } from './operation.ts'
 import { heldRetention } from './options.ts'
+import { uncertain } from './successor.ts'
 import { untilFree, WaitBudget } from './waiting.ts'
 
 /** What a call finds: it may run, it has run before, or the store does not say. */
@@ -38,7 +39,7 @@ const MIN_GIVE_BACK_MS = 100
 /**
  * Begins the operation, after waiting for a running attempt if need be.
  *
- * @throws AlonceError `IN_PROGRESS`, `FINGERPRINT_MISMATCH`, `LEASE_EXPIRED`, and what a store throws; the reason of `signal`
+ * @throws AlonceError `IN_PROGRESS`, `FINGERPRINT_MISMATCH`, `LEASE_EXPIRED`, `OUTCOME_UNCERTAIN` for `signal`, and what a store throws
  */
 export async function begin(call: Call): Promise<BeginOutcome> {
   const { report, plan } = call
@@ -60,12 +61,19 @@ export async function begin(call: Call): Promise<BeginOutcome> {
     if (found.kind === 'claimed') return leave ? { ...found, leave } : found
     leave?.()
     return found
-  } catch (error) {
+  } catch (thrown) {
     leave?.()
+    const error = orCalledOff(thrown, call)
     if (budget.waited) report('waited', timing.elapsed())
     if (isAlonceError(error)) reportRefusal(report, error, timing)
     throw error
   }
+}
+
+/** The bare reason of `signal` would be taken for the payment's own error, and a fallback would pay again. */
+function orCalledOff(cause: unknown, { key, plan: { signal } }: Call): unknown {
+  if (!signal?.aborted || cause !== signal.reason || isAlonceError(cause)) return cause
+  return uncertain({ key, cause, option: 'signal' }, 'Its "signal" has aborted, and another call may have succeeded.')
 }
 
 /** @throws AlonceError `STORE_UNAVAILABLE` */

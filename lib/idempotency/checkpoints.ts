@@ -11,7 +11,7 @@ import { noteLateResult } from '../stores/late-results.ts'
 import { type Claim, Delivery } from './claim.ts'
 import { checkedName, keepOpenForStep } from './operation.ts'
 import { heldRetention } from './options.ts'
-import { checkSize, jsonCodec, recall, storedValue } from './result-encoding.ts'
+import { checkSize, jsonCodec, recall, stepJsonCodec, storedValue } from './result-encoding.ts'
 
 /** Refused duplicates cost by the record's size. */
 const MAX_CHECKPOINTS = 32
@@ -198,7 +198,7 @@ export class Checkpoints {
     const { plan } = call
     let timing: Timing | undefined
     try {
-      const result = await storedValue(value, plan.codec, Number.POSITIVE_INFINITY)
+      const result = await storedValue(value, plan.codec === jsonCodec ? stepJsonCodec : plan.codec, Number.POSITIVE_INFINITY)
       const text = textOf(result)
       this.#encoded.set(name, text)
       checkSize(result.body as Uint8Array, MAX_CHECKPOINT_BYTES)

@@ -197,14 +197,22 @@ export function unprotectedHandle(plan: Plan, key: RecordKey | undefined): Opera
 }
 
 /** See `Operation.downstreamKey`. */
-export const downstreamKeys =
-  (record: RecordKey, epoch: number) =>
-  (name: string, ...more: unknown[]): string => {
+export function downstreamKeys(record: RecordKey, epoch: number): Operation['downstreamKey'] {
+  const downstreamKey = (name: string, ...more: unknown[]): string => {
     // `names.map(downstreamKey)` passes an index and the list.
     if (more.length > 0 && Object(more[1])[more[0] as number] !== name)
       throw configInvalid('downstreamKey', 'takes one name: join its parts.')
     return downstreamKeyOf({ record, epoch, name: checkedName(name) })
   }
+  return Object.assign(downstreamKey, NO_TEXT)
+}
+
+/** In a template, its source would be the key of all payments. */
+const NO_TEXT = {
+  [Symbol.toPrimitive](): never {
+    throw configInvalid('downstreamKey', 'is a function: call it with a name.')
+  },
+}
 
 const MAX_NAME_CHARS = 128
 

@@ -69,8 +69,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /** How long to wait for the result of an attempt that is running, in milliseconds. Default: 0. */
   readonly waitMs?: number | undefined
   /**
-   * Calls that wait off: the call then rejects with the signal's reason. For a shutdown: once it has aborted, a wrapped function refuses
-   * every call, replays too. So never `AbortSignal.timeout(ms)`: that is `waitMs`.
+   * Calls that wait off: the call then rejects with `OUTCOME_UNCERTAIN`, whose `cause` is the signal's reason. For a shutdown: once it has
+   * aborted, a wrapped function refuses every call, replays too. So never `AbortSignal.timeout(ms)`: that is `waitMs`.
    */
   readonly signal?: AbortSignal | undefined
   /**

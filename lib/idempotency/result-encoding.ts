@@ -1,7 +1,7 @@
 import { isMap, isNativeError, isSet, isTypedArray, isUint8Array } from 'node:util/types'
 import { detached, isPlain, readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
-import { isPromise } from '../events.ts'
+import { emitWarning, isPromise } from '../events.ts'
 import type { StoredResult } from '../records/record.ts'
 
 /** What a call gets that need not run: the value again, or the error again. */
@@ -179,8 +179,32 @@ export interface Codec {
  */
 export const jsonCodec: Codec = {
   id: 'json',
-  encode: (value) => Buffer.from(JSON.stringify(value, countingHoles(refuseHollow)) ?? '', 'utf8'),
+  encode: (value) => jsonOf(value, refuseHollow),
   decode: (bytes) => (bytes.byteLength === 0 ? undefined : JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))),
+}
+
+const jsonOf = (value: unknown, check: typeof refuseHollow): Uint8Array =>
+  Buffer.from(JSON.stringify(value, countingHoles(check)) ?? '', 'utf8')
+
+/** The same for steps. The first attempt goes on with the value itself, so only a failure would show what becomes of it. */
+export const stepJsonCodec: Codec = {
+  id: 'json',
+  encode: (value) => jsonOf(value, warnOfChange),
+  decode: (bytes) => jsonCodec.decode(bytes),
+}
+
+/** The classes that have been told of. */
+const changing = /* @__PURE__ */ new Set<string>()
+
+function warnOfChange(name: string, value: unknown, holder: object): unknown {
+  refuseHollow(name, value, holder)
+  readable(() => {
+    const given = Reflect.get(holder, name)
+    if (typeof given === typeof value || changing.has(nameOf(given))) return
+    changing.add(nameOf(given))
+    emitWarning(`alonce: a step's ${nameOf(given)} comes back as ${typeof value} in a later attempt. Return plain JSON`)
+  })
+  return value
 }
 
 /** In all arrays together. One field of a form, `x[30000000]`, makes enough of them to block the process until its leases end. */

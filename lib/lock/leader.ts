@@ -155,7 +155,7 @@ function isOnlyAbort(error: unknown, signal: AbortSignal, depth = 0): boolean {
 }
 
 function partsOf(error: unknown): readonly unknown[] {
-  if (isAlonceError(error)) return error.option === 'onCrash' ? [error.cause] : []
+  if (isAlonceError(error)) return error.option === 'onCrash' || error.option === 'signal' ? [error.cause] : []
   const errors = aggregated(error)
   if (errors.length > 0) return errors
   const { cause, suppressed, error: disposal } = Object(error)

@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import type { Attempt, CallDecision } from '../../lib/idempotency/attempt.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
 import { beginOperation } from '../../lib/idempotency/once.ts'
@@ -100,6 +100,22 @@ describe('the seam for middleware', () => {
     expect(() => handle.downstreamKey('')).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID' }))
     expect(() => Reflect.apply(handle.downstreamKey, undefined, ['charge', 7])).toThrow('takes one name')
     expect(await s.record()).toBeUndefined()
+  })
+
+  test('a downstreamKey that is not called is no text: it would be the key of all payments', async () => {
+    const { handle } = running(await seam().begin())
+    expect(() => `charge-${handle.downstreamKey}`).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID' }))
+    expect(JSON.parse(JSON.stringify(handle))).toMatchObject({ attempt: 1 })
+  })
+
+  test('a step whose value comes back as another type is told of, once for its class', async () => {
+    using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const { checkpoint } = running(await seam().begin()).handle
+    const { Temporal } = globalThis as unknown as { Temporal: { PlainDate: { from(text: string): object } } }
+    await checkpoint('plain', () => ({ cents: 5, lines: ['a', null], none: undefined }))
+    expect(warned).not.toHaveBeenCalled()
+    for (const name of ['quote', 'offer']) await checkpoint(name, () => ({ until: Temporal.PlainDate.from('2027-01-09') }))
+    expect(warned.mock.calls).toEqual([[expect.stringContaining('PlainDate comes back as string')]])
   })
 
   test('nothing is shared between two attempts of one plan', async () => {

@@ -188,6 +188,20 @@ describe.each(backends)('an attempt that is cut short, on $name', (backend) => {
     expect(await s.world.run(outcome(withIdempotency(options, () => 'ran')))).toMatchObject(HELD)
   })
 
+  test('L38 by the signal of an operation within it is not stored, and ends a leader without an error', async () => {
+    const s = await stage(backend)
+    const options = { ...base(s.actor()), onError: 'store' } as const
+    const stopping = new AbortController()
+    const { signal } = stopping
+    const onLeading = () =>
+      withIdempotency({ ...options, operation: 'order' }, () => {
+        stopping.abort(new Error('SIGTERM'))
+        return withIdempotency({ ...options, signal }, () => 'charged')
+      })
+    await s.world.run(electLeader({ store: options.store, key: 'office', signal }, { onLeading }))
+    expect(await s.world.run(withIdempotency({ ...options, operation: 'order' }, () => 'ran'))).toBe('ran')
+  })
+
   test('I52 within another operation is reconciled by its own downstream key', async () => {
     const s = await stage(backend)
     const charges: string[] = []

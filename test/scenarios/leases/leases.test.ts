@@ -143,7 +143,7 @@ describe.each(places)('the lease of $kind, on $name', (place) => {
     }
   })
 
-  test('L38 a wait can be called off by an AbortSignal: the call rejects with its reason, and holds nothing', async () => {
+  test('L38 a wait can be called off by an AbortSignal: the call tells its reason, and holds nothing', async () => {
     const { s, job, call } = await started(place, () => ({}))
     const controller = new AbortController()
     const waiter = s.actor()
@@ -151,10 +151,12 @@ describe.each(places)('the lease of $kind, on $name', (place) => {
     await s.world.advance(5000)
     const reason = new Error('the client has gone')
     controller.abort(reason)
-    expect(await s.world.run(waiting, 1000)).toEqual({ error: reason })
+    // The attempt that was waited for may pay: a bare reason would pass for the payment's failure.
+    const error = place.kind === 'a lock' ? reason : expect.objectContaining({ code: 'OUTCOME_UNCERTAIN', cause: reason })
+    expect(await s.world.run(waiting, 1000)).toEqual({ error })
     const sent = waiter.wire.sent.length
     const late = place.run(waiter, { waitMs: 600_000, signal: controller.signal }, () => 'no')
-    expect(await s.world.run(outcome(late))).toEqual({ error: reason })
+    expect(await s.world.run(outcome(late))).toEqual({ error })
     expect(waiter.wire.sent).toHaveLength(sent)
     job.finish('done')
     expect(await s.world.run(call)).toBe('done')
