@@ -6,7 +6,7 @@ import type { Fence, RecordKey, StoredResult } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
 import { lateResultsOf } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
-import { type Call, Claim, type GrantedBegin, type Report } from './claim.ts'
+import { type Call, Claim, type GrantedBegin, ofStore, type Report } from './claim.ts'
 import { refuseOwnAttempt } from './operation.ts'
 import { heldRetention } from './options.ts'
 import { uncertain } from './successor.ts'
@@ -63,16 +63,16 @@ export async function begin(call: Call): Promise<BeginOutcome> {
     return found
   } catch (thrown) {
     leave?.()
-    const error = orCalledOff(thrown, call)
+    const error = explained(thrown, call)
     if (budget.waited) report('waited', timing.elapsed())
     if (isAlonceError(error)) reportRefusal(report, error, timing)
     throw error
   }
 }
 
-/** The bare reason of `signal` would be taken for the payment's own error, and a fallback would pay again. */
-function orCalledOff(cause: unknown, { key, plan: { signal } }: Call): unknown {
-  if (!signal?.aborted || cause !== signal.reason || isAlonceError(cause)) return cause
+/** The bare reason of `signal`, or a wrapper's own error, would be taken for the payment's: a fallback would pay again. */
+function explained(cause: unknown, { key, plan: { signal } }: Call): unknown {
+  if (!signal?.aborted || cause !== signal.reason || isAlonceError(cause)) return ofStore(cause)
   return uncertain({ key, cause, option: 'signal' }, 'Its "signal" has aborted, and another call may have succeeded.')
 }
 

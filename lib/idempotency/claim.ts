@@ -141,7 +141,7 @@ export class Claim {
 }
 
 /** A wrapper's own error, as for its time-out, says nothing of the write. */
-const ofStore = (cause: unknown): unknown =>
+export const ofStore = (cause: unknown): unknown =>
   isAlonceError(cause) || cause instanceof InvariantError
     ? cause
     : new AlonceError('STORE_UNAVAILABLE', 'The store has failed. Try again later.', { cause, maybeApplied: true })

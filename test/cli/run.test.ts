@@ -69,6 +69,12 @@ describe.skipIf(dynamodbMissing).concurrent('alonce run', () => {
     expect(skipped).toMatchObject({ status: 0, out: '', err: held.err })
   })
 
+  test('runs a short job again that starts a moment later, also with --on-held skip', async () => {
+    const cli = await newCli()
+    const start = async () => (await cli.run('run', 'job', '--on-held', 'skip', '--', 'echo', 'ran')).out
+    expect([await start(), await start()]).toEqual(['ran\n', 'ran\n'])
+  })
+
   test('waits for the lock with --wait', async () => {
     const cli = await newCli()
     const lock = await acquireLock({ store: cli.store, key: 'job' })

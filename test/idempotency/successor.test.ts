@@ -14,6 +14,15 @@ const payOn = (store: Store, during?: () => Promise<void>) =>
     { store, operation: 'pay', key: () => 'cart', fingerprint: (cents) => cents, retainMs: 1000, onEvent: () => undefined },
   )
 
+const behind = (real: Store, execute: Store['execute']): Store => ({
+  name: 'wrapper',
+  runtime: real.runtime,
+  capabilities: real.capabilities,
+  now: (at) => real.now(at),
+  read: (key) => real.read(key),
+  execute,
+})
+
 test('I3 an attempt that has lost its record does not get the result of another payload', async () => {
   const store = memoryStore()
   const slow = payOn(store, async () => {
@@ -28,18 +37,11 @@ test('I3 nor does one whose completion got no answer until the key was used anew
   const runtime = world.client()
   const real = memoryStore({ runtime })
   const untilMs = world.now + 4000
-  const deaf: Store = {
-    name: 'deaf',
-    runtime,
-    capabilities: real.capabilities,
-    now: (at) => real.now(at),
-    read: (key) => real.read(key),
-    async execute(command, options) {
-      const reply = await real.execute(command, options)
-      if (command.type !== 'once.complete' || world.now > untilMs) return reply
-      throw new AlonceError('STORE_UNAVAILABLE', 'timed out', { maybeApplied: true })
-    },
-  }
+  const deaf = behind(real, async (command, options) => {
+    const reply = await real.execute(command, options)
+    if (command.type !== 'once.complete' || world.now > untilMs) return reply
+    throw new AlonceError('STORE_UNAVAILABLE', 'timed out', { maybeApplied: true })
+  })
   const calls = [payOn(deaf)(100), sleep(runtime.timer, 2000).then(() => payOn(real)(9900))]
   expect(await world.run(Promise.all(calls))).toEqual(['receipt for 100', 'receipt for 9900'])
 })
@@ -48,18 +50,11 @@ test('V6 an error is not final if the store refuses its second sending: an opera
   const world = new World()
   const runtime = world.client()
   const real = memoryStore({ runtime })
-  const lossy: Store = {
-    name: 'lossy',
-    runtime,
-    capabilities: real.capabilities,
-    now: (at) => real.now(at),
-    read: (key) => real.read(key),
-    async execute(command, options) {
-      if (command.type !== 'once.complete' || options?.resent) return real.execute(command, options)
-      real.delete(command.key)
-      throw new AlonceError('STORE_UNAVAILABLE', 'timed out', { maybeApplied: true })
-    },
-  }
+  const lossy = behind(real, async (command, options) => {
+    if (command.type !== 'once.complete' || options?.resent) return real.execute(command, options)
+    real.delete(command.key)
+    throw new AlonceError('STORE_UNAVAILABLE', 'timed out', { maybeApplied: true })
+  })
   const declined = new Error('declined')
   const options = { store: lossy, operation: 'pay', key: 'cart', onError: 'store', onEvent: () => undefined } as const
   const call = withIdempotency(options, () => Promise.reject(declined))

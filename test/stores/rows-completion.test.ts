@@ -132,7 +132,7 @@ test('and so is the release of a lock', async () => {
 test('I33 at the beginning such an error is no outage: it may be a denial', async () => {
   const denial = new Error('access denied')
   const told = duplicate(new World(), () => Promise.reject(denial), { onStoreUnavailable: 'run-unprotected' })
-  await expect(told).rejects.toBe(denial)
+  await expect(told).rejects.toMatchObject({ cause: denial })
 })
 
 /** Behind a time-out of your own, which gives up on the first command of this type. */
@@ -161,7 +161,11 @@ test('I40 a result is sent again after a wrapper’s own error, as one that may 
 test('I40 such an error at the beginning leaves no hold on what has never run', async () => {
   const world = new World()
   const given = { ...options(impatient(world, 'once.begin', true)), onCrash: 'hold' } as const
-  await expect(world.run(withIdempotency(given, () => 'unprotected'))).rejects.toThrow('Timed out')
+  const first = withIdempotency({ ...given, onStoreUnavailable: 'run-unprotected' }, () => 'unprotected')
+  await expect(world.run(first)).rejects.toMatchObject({
+    code: 'STORE_UNAVAILABLE', // as it is, it would pass for the payment's
+    cause: { message: expect.stringContaining('Timed out') },
+  })
   expect(await world.run(withIdempotency(given, () => 'charged'))).toBe('charged')
 })
 

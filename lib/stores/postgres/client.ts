@@ -341,8 +341,9 @@ export function failure(thrown: unknown, key?: string): AlonceError {
   if (isAlonceError(thrown)) return thrown
   const original = ofDriver(thrown)
   const cause = withoutValues(original)
-  const { message, severity, file } = original as Fields
-  const code = isReadOnly(original) ? READ_ONLY : stateOf(original as Fields)
+  const fields: Fields = Object(original)
+  const { message, severity, file } = fields
+  const code = isReadOnly(original) ? READ_ONLY : stateOf(fields)
   const lasting = LASTING.find(([states]) => states.test(code))
   if (lasting) return new AlonceError(lasting[1], `PostgreSQL refused the request: ${message}. ${lasting[2]}`, { cause })
   // `pg` has the severity in the server's language only. What fails in the log's own code is a panic.

@@ -571,6 +571,11 @@ test('a write to a broken connection says nothing about what was sent before', a
   await expect(swapped).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', maybeApplied: true })
 })
 
+test('a client that rejects with nothing is an outage too', async () => {
+  const rows = postgresRows({ client: { query: () => Promise.reject(undefined) } })
+  await expect(rows.load('k')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+})
+
 test('rows refuse an option that they do not know: they would take the default table', () => {
   const client = { query: async () => [] }
   expect(() => postgresRows({ client, schema: 'shop' } as never)).toThrow('"schema" is not an option')
