@@ -232,10 +232,10 @@ export class Attempt {
   /** The payment may be booked, and the caller, or an operation around this one, would take the error for the last word. */
   async #wouldMislead(error: unknown, policy: ErrorPolicy): Promise<boolean> {
     const transacted = this.#transacted
-    const isLate = this.claim.lease.hasEndedEarly && this.#mustStayHeld()
-    if (!((transacted || isLate) && askWithin(this.handle, () => this.claim.seemsFinal(error, policy)))) return false
+    const isHeld = this.#mustStayHeld()
+    if (!((transacted || isHeld) && askWithin(this.handle, () => this.claim.seemsFinal(error, policy)))) return false
     const within = transacted?.outcome === 'completed' && transacted.within
-    return isLate || !(within && (await isRolledBack(this.claim, within)))
+    return isHeld || !(within && (await isRolledBack(this.claim, within)))
   }
 
   /** Its failure is no outcome, but what `onCrash` is for. */
@@ -260,12 +260,12 @@ export class Attempt {
     return outcome === 'completed' || (hasRun(error) && !(await wasReplaced(this.claim, outcome)))
   }
 
-  /** Resolves to whether the caller may hear it as it is. */
+  /** Resolves to false if it was sent, and is not the last word. */
   async #storeError(error: unknown): Promise<boolean> {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
     if (!this.#mustStayHeld()) return this.#sendError(error).catch(() => false)
     this.#leave('unknown')
-    return hasRun(error)
+    return true
   }
 
   /** For a function that was never called. Gives the record back, but not one that was held: `reconcile` spoke of a retry now. Never throws. */

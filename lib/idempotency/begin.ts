@@ -4,9 +4,11 @@ import { startTiming, type Timing } from '../lease/timing.ts'
 import type { Mismatch, OnceAbandon, Replies, Reply } from '../records/command.ts'
 import type { Fence, RecordKey, StoredResult } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
+import { sleep } from '../runtime.ts'
+import { ofStore } from '../stores/foreign-error.ts'
 import { lateResultsOf } from '../stores/late-results.ts'
 import { readClock } from '../stores/server-clock.ts'
-import { type Call, Claim, type GrantedBegin, ofStore, type Report } from './claim.ts'
+import { type Call, Claim, type GrantedBegin, type Report } from './claim.ts'
 import { refuseOwnAttempt } from './operation.ts'
 import { heldRetention } from './options.ts'
 import { uncertain } from './successor.ts'
@@ -63,16 +65,18 @@ export async function begin(call: Call): Promise<BeginOutcome> {
     return found
   } catch (thrown) {
     leave?.()
-    const error = explained(thrown, call)
+    const error = await explained(thrown, call)
     if (budget.waited) report('waited', timing.elapsed())
     if (isAlonceError(error)) reportRefusal(report, error, timing)
     throw error
   }
 }
 
-/** The bare reason of `signal`, or a wrapper's own error, would be taken for the payment's: a fallback would pay again. */
-function explained(cause: unknown, { key, plan: { signal } }: Call): unknown {
-  if (!signal?.aborted || cause !== signal.reason || isAlonceError(cause)) return ofStore(cause)
+/** The bare reason of `signal` would be taken for the payment's error: a fallback would pay again. */
+async function explained(cause: unknown, { key, plan: { signal, store } }: Call): Promise<unknown> {
+  if (!signal?.aborted || cause !== signal.reason) return ofStore(cause, key)
+  // A caller that repeats at once must not keep the attempts under way from their end.
+  await sleep(store.runtime.timer, 0)
   return uncertain({ key, cause, option: 'signal' }, 'Its "signal" has aborted, and another call may have succeeded.')
 }
 

@@ -1,5 +1,5 @@
 import { hasRun, readable } from '../check.ts'
-import { AlonceError, type ErrorCode, InvariantError, isAlonceError } from '../errors.ts'
+import { type AlonceError, type ErrorCode, isAlonceError } from '../errors.ts'
 import { type AlonceEvent, emit, type OnceEventName } from '../events.ts'
 import { comesOfAbort } from '../lease/ended.ts'
 import type { TimeLimit } from '../lease/invocation.ts'
@@ -9,6 +9,7 @@ import type { SendOptions, Started } from '../records/command.ts'
 import type { RecordKey } from '../records/record.ts'
 import type { ClockReading } from '../records/time.ts'
 import { backOffMs, isLambda, type Runtime, sleep } from '../runtime.ts'
+import { ofStore } from '../stores/foreign-error.ts'
 import { readClock } from '../stores/server-clock.ts'
 import type { OwnedOperation } from './operation.ts'
 import type { ErrorPolicy, Plan } from './options.ts'
@@ -140,12 +141,6 @@ export class Claim {
   }
 }
 
-/** A wrapper's own error, as for its time-out, says nothing of the write. */
-export const ofStore = (cause: unknown): unknown =>
-  isAlonceError(cause) || cause instanceof InvariantError
-    ? cause
-    : new AlonceError('STORE_UNAVAILABLE', 'The store has failed. Try again later.', { cause, maybeApplied: true })
-
 /** A write of the record's owner, sent again until there is an answer. */
 export class Delivery<R> {
   readonly #claim: Claim
@@ -223,7 +218,7 @@ export class Delivery<R> {
     try {
       return await this.#send({ resent, firstSentAtMs: this.#firstSentAtMs, sentAt, timeoutMs, ...this.#timing.options })
     } catch (thrown) {
-      const error = ofStore(thrown)
+      const error = ofStore(thrown, this.#claim.call.key)
       this.#failure = error
       this.#claim.call.limit.noteFailure(error, this.#now())
       if (isAlonceError(error, 'STORE_UNAVAILABLE') && error.maybeApplied !== false) this.#unanswered = error

@@ -204,15 +204,15 @@ export function downstreamKeys(record: RecordKey, epoch: number): Operation['dow
       throw configInvalid('downstreamKey', 'takes one name: join its parts.')
     return downstreamKeyOf({ record, epoch, name: checkedName(name) })
   }
-  return Object.assign(downstreamKey, NO_TEXT)
+  return Object.assign(downstreamKey, UNCALLED)
 }
 
-/** In a template, its source would be the key of all payments. */
-const NO_TEXT = {
-  [Symbol.toPrimitive](): never {
-    throw configInvalid('downstreamKey', 'is a function: call it with a name.')
-  },
+function uncalled(this: Operation['downstreamKey']): string {
+  return this('downstreamKey')
 }
+
+/** For whoever forgets to call it: its source would be the key of all payments, and JSON has none. An error would trip loggers. */
+const UNCALLED = { toString: uncalled, toJSON: uncalled }
 
 const MAX_NAME_CHARS = 128
 

@@ -3,6 +3,7 @@ import { type ErrorCode, isAlonceError } from '../errors.ts'
 import type { Lost, SendOptions, Uncertain } from '../records/command.ts'
 import type { ClockReading } from '../records/time.ts'
 import { backOffMs } from '../runtime.ts'
+import { ofStore } from '../stores/foreign-error.ts'
 import { longest, readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { isEarly, type LeaseEnd, LeaseEndedError, type LeaseSignal, type LeaseSubject } from './ended.ts'
@@ -307,7 +308,7 @@ export class Lease {
       this.#take(await this.fromOrigin(() => this.#held.renew(asked, options)), timing)
     } catch (error) {
       if (!(error instanceof LeaseEndedError)) this.#postpone(error, firstSentAtMs, timing)
-      throw error
+      throw ofStore(error, this.#held.key)
     }
   }
 

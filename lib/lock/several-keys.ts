@@ -1,6 +1,7 @@
 import { type AlonceError, configInvalid } from '../errors.ts'
 import { anyOf, type LeaseSignal, quietAtRelease } from '../lease/ended.ts'
 import type { Fence } from '../records/record.ts'
+import { ofStore } from '../stores/foreign-error.ts'
 import type { Fenced, FencedOptions, FencedWrite } from './fenced.ts'
 import type { HeldLock, LeasedLock } from './lock.ts'
 import { elapsedMs, type LockRequest, monotonic } from './request.ts'
@@ -37,7 +38,8 @@ export async function acquireAll(requests: Requests): Promise<Acquisition> {
     return { lock }
   } catch (error) {
     await giveBack(taken)
-    throw error
+    const [{ signal, name }] = requests
+    throw signal?.aborted && error === signal.reason ? error : ofStore(error, name)
   }
 }
 

@@ -83,6 +83,11 @@ describe.each(Object.entries(FRAMEWORKS))('the guide’s route on %s', (framewor
     expect(charged).toEqual([{ cents: 1250 }])
   })
 
+  test('takes no null for an order', async () => {
+    const { charged, post } = await shop()
+    expect([(await post('null', { ...key, ...json }))[0], charged]).toEqual([400, []])
+  })
+
   test.each([null, '{"cents":5}'])('does not bind the key to the body %s, which no parser has read', async (body) => {
     const { charged, post } = await shop()
     expect((await post(body, key))[0]).toBe(400)

@@ -1,9 +1,11 @@
 import { describe, expect, test, vi } from 'vitest'
+import { AlonceError } from '../../lib/errors.ts'
 import type { Attempt, CallDecision } from '../../lib/idempotency/attempt.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
 import { beginOperation } from '../../lib/idempotency/once.ts'
 import { type IdempotencyOptions, planOf } from '../../lib/idempotency/options.ts'
 import type { OnceRecord } from '../../lib/records/record.ts'
+import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { World } from '../support/world.ts'
 
@@ -102,10 +104,24 @@ describe('the seam for middleware', () => {
     expect(await s.record()).toBeUndefined()
   })
 
-  test('a downstreamKey that is not called is no text: it would be the key of all payments', async () => {
-    const { handle } = running(await seam().begin())
-    expect(() => `charge-${handle.downstreamKey}`).toThrow(expect.objectContaining({ code: 'CONFIG_INVALID' }))
-    expect(JSON.parse(JSON.stringify(handle))).toMatchObject({ attempt: 1 })
+  test('a downstreamKey that is not called is a key of its payment too, as a text and in JSON', async () => {
+    const textsOf = async (key: string) => {
+      const { downstreamKey } = running(await seam({ key: () => key }).begin()).handle
+      return new Set([`${downstreamKey}`, downstreamKey.toString(), JSON.parse(JSON.stringify([downstreamKey]))[0]])
+    }
+    const [first, again, other] = [await textsOf('p1'), await textsOf('p1'), await textsOf('p2')]
+    expect([...first]).toEqual([expect.stringMatching(/^[\w-]{43}$/)])
+    expect(again).toEqual(first)
+    expect(other).not.toEqual(first)
+  })
+
+  test('L38 a caller that repeats at once what was called off lets the timers of others fire', async () => {
+    const s = seam({ signal: AbortSignal.abort(new AlonceError('KEY_MISSING', 'of another call')) })
+    let hasFired = false
+    void sleep(s.client.timer, 0).then(() => {
+      hasFired = true
+    })
+    expect(await s.world.run(s.begin().catch(({ code }) => [code, hasFired]))).toEqual(['OUTCOME_UNCERTAIN', true])
   })
 
   test('a step whose value comes back as another type is told of, once for its class', async () => {

@@ -1437,7 +1437,7 @@ test.each([
       .checkpoint('book', () => Promise.reject(error))
       .catch(() => new Response(null, { status }))
   const pay = fetchIdempotency(app, { ...options(), onCrash: 'hold', onError, onEvent: () => undefined })
-  expect([(await pay(post())).status, (await pay(post())).status]).toEqual([status, repeated])
+  expect([(await pay(post())).status, (await pay(post())).status]).toEqual([repeated === 409 ? 503 : status, repeated])
 })
 
 test.each(['encoded', 'uploaded'])('operation.signal does not abort at a deadline while the response is %s', async (slow) => {

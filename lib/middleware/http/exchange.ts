@@ -162,20 +162,17 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
-  const doubt = doubtOf(attempt, status, offered && answers.status(offered.answer))
+  // What was offered to a transaction comes out: that may be around the call, and would be rolled back for a 503 each time.
+  const isOpen = policy === 'hold' || (attempt.isUncommitted && status !== (offered && answers.status(offered.answer)))
+  const doubt = doubtOf(attempt, status, isOpen)
   if (doubt) return refuse(doubt)
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
 
-/**
- * A refusal that the store has not taken is no more final than such an error: another attempt may pay, or has paid. But the one that
- * was `offered` to a transaction comes out: that may be around the call, and would be rolled back for a 503 each time.
- */
-function doubtOf({ unstored, isUncommitted, handle }: Attempt, status: unknown, offered?: unknown): AlonceError | undefined {
-  const isOpen = unstored === 'unanswered' || (isUncommitted && status !== offered)
-  return isOpen && Number(status) >= 400 ? uncertain({ key: handle.key }) : undefined
-}
+/** A refusal that the store has not taken is no more final than such an error: another attempt may pay, or has paid. */
+const doubtOf = ({ unstored, handle }: Attempt, status: unknown, isOpen = false): AlonceError | undefined =>
+  (isOpen || unstored === 'unanswered') && Number(status) >= 400 ? uncertain({ key: handle.key }) : undefined
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */
 const withWriting = (handle: Operation, writing: Writing): Operation =>
@@ -202,7 +199,7 @@ interface Judged {
   readonly kept: unknown
   readonly policy: ResultPolicy
   readonly isStream?: boolean
-  /** Of an answer that is to be stored. */
+  /** Of an answer that its client takes for final. */
   readonly status?: number
 }
 
@@ -220,7 +217,7 @@ async function judged<A>(
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
     const isFree = NOT_LET_IN.has(status) && !attempt.claim.started.crashed
     if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
-    if (plan.hold && comesOfStep(status, attempt)) return { kept: answer, policy: 'hold' }
+    if (plan.hold && comesOfStep(status, attempt)) return { kept: answer, policy: 'hold', status }
     const keeping = await answers.keep(answer)
     if (keeping === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     return { ...keeping, policy: 'store', status }

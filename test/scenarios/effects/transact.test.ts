@@ -45,6 +45,20 @@ describe.skipIf(dynamodbMissing)('a write in one transaction with its operation'
     await expect(s.world.run(paid)).rejects.toMatchObject({ code: 'TRANSACTION_REFUSED', index: 1 })
   })
 
+  test('V6 a refusal that is the result of an empty transaction comes out only if it is stored', async () => {
+    const s = await effectsStage()
+    const a = await s.actorAtWork()
+    const pay = (key: string, meanwhile?: () => void) =>
+      withIdempotency({ ...options(a), key }, ({ transact }) =>
+        transact([s.accounts.add('bob', 5, 'attribute_exists(pk)')], 'moved').catch(() => {
+          meanwhile?.()
+          return transact([], 'refused')
+        }),
+      )
+    expect(await s.world.run(pay('p1'))).toBe('refused')
+    await expect(s.world.run(pay('p2', () => a.wire.cut()))).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  })
+
   test('I34 an error of reconcile after its transaction reaches nobody: that has booked', async () => {
     const s = await effectsStage()
     const error = new Error('declined')

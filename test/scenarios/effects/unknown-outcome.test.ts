@@ -85,6 +85,14 @@ describe.each(backends)('a failure that says nothing of the effect, on $name', (
     expect(await s.world.run(withIdempotency(options(s.actor()), () => 'ran'))).toBe('found')
   })
 
+  test('V6 nor is one that comes of an abort, which stays held whatever onError says', async () => {
+    const s = await stage(backend)
+    const declined = new Error('not approved in time', { cause: AbortSignal.abort().reason })
+    const options = { ...base(s.actor()), key: 'p1', onError: 'store' } as const
+    const call = () => s.world.run(outcome(withIdempotency(options, () => Promise.reject(declined))))
+    expect([await call(), await call()]).toMatchObject([{ error: { code: 'OUTCOME_UNCERTAIN', cause: declined } }, HELD])
+  })
+
   test('I30 is stored where a function says hold, and there is no onCrash to leave it to', async () => {
     const s = await stage(backend)
     const options = { ...base(s.actor()), key: 'p1', onCrash: undefined, onError: (): ErrorPolicy => 'hold' }

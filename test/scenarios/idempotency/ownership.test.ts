@@ -144,6 +144,14 @@ describe.each(backends)('ownership on $name', (backend) => {
     expect(done).toEqual(['step', 'bare', 'bare'])
   })
 
+  test('I30 but it does where its own function says so, as the guide warns', async () => {
+    const s = await stage(backend)
+    const order = (pay: () => unknown) =>
+      s.world.run(outcome(withIdempotency({ ...options(s.actor()), operation: 'order', onError: () => 'store' }, pay)))
+    await order(() => withIdempotency({ ...options(s.actor()), signal: AbortSignal.abort() }, () => 'charged'))
+    expect(await order(() => 'charged')).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN' } })
+  })
+
   test('a mistake that the store has not taken still says that the function has run', async () => {
     const s = await stage(backend)
     const a = s.actor()

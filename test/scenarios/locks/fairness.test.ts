@@ -271,7 +271,7 @@ describe.each(backends)('fair locks, on $name', (backend) => {
     await world.advance(100)
     expect((await record('k'))?.queue).toHaveLength(1)
     broken = true
-    expect(await world.run(waiting)).toEqual(new TypeError('a bug'))
+    expect(await world.run(waiting)).toMatchObject({ cause: new TypeError('a bug') })
     expect((await record('k'))?.queue).toEqual([])
     expect(await world.run(releaseAll(store))).toEqual({ released: 0, failed: [] })
     await world.run(held.release())

@@ -168,6 +168,20 @@ describe.each(hosts)('failures on $name under middy $major', (host) => {
     expect(seen).toMatchObject([{ code: 'OUTCOME_UNCERTAIN' }])
   })
 
+  test('an onError behind ours that throws lets a final error out while the store is away, as the guide says', async () => {
+    const s = await open(host)
+    const declined = new Error('declined')
+    const handler = s
+      .middy(aloncePlugin())
+      .use(idempotent({ ...s.once, onError: 'store' }))
+      .onError(({ error }) => Promise.reject(error))
+      .handler(async () => {
+        s.app.wire.cut()
+        throw declined
+      })
+    await expect(s.call(handler, payment('p1'))).rejects.toBe(declined)
+  })
+
   test('I29 what is thrown need not be an Error', async () => {
     const s = await open(host)
     const handler = s

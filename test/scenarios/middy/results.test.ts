@@ -12,6 +12,7 @@ describe.each(hosts)('keys and results on $name under middy $major', (host) => {
     ['false', false],
     ['[]', []],
     ['{}', {}],
+    ['a 502', { statusCode: 502 }],
   ])('I24 %s comes back as it was, and the handler does not run again', async (_name, value) => {
     const s = await open(host)
     let runs = 0

@@ -219,6 +219,20 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     expect((await pay(request).finally(() => within.release(true))).status).toBe(answered)
   })
 
+  test('a refusal that reconcile has offered to an open transaction comes out too', async () => {
+    const within = await pool.connect()
+    const reconcile = async () => {
+      await within.query('BEGIN')
+      return { result: await currentOperation().complete(new Response(null, { status: 402 }), { within }) }
+    }
+    const store = postgresStore({ client: pool, ...PATIENT })
+    const key = onceKey('pay', { key: 'declined' })
+    await store.execute({ type: 'once.begin', key, owner: 'dead', leaseMs: 1, retainMs: 600_000, hold: true })
+    const pay = fetchIdempotency(() => new Response(), { store, operation: 'pay', waitMs: 60_000, onCrash: { reconcile } })
+    const request = new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'declined' } })
+    expect((await pay(request).finally(() => within.release(true))).status).toBe(402)
+  })
+
   test.each([0, 5])('V6 is refused after a crash, and %i transactions that may have taken its number', async (key) => {
     const store = postgresStore({ client: pool, ...PATIENT })
     const paid = withIdempotency({ store, operation: 'pay', key }, async ({ complete }) => {

@@ -1,0 +1,13 @@
+import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
+import { callHook } from '../events.ts'
+
+/**
+ * A wrapper's own error, as for its time-out, says nothing of the write. As it is, it would pass for that of the payment, and be stored.
+ * It may be a denial: with a `key` it is no outage, in which code runs unprotected.
+ */
+export function ofStore(cause: unknown, key: string): unknown {
+  if (isAlonceError(cause) || cause instanceof InvariantError) return cause
+  // Lambda logs no cause, and behind HTTP this becomes a response.
+  callHook('a store', () => Promise.reject(cause))
+  return new AlonceError('STORE_UNAVAILABLE', 'The store has failed. Try again later.', { key, cause, maybeApplied: true })
+}
