@@ -1,5 +1,7 @@
 import { AlonceError, InvariantError, isAlonceError } from '../errors.ts'
-import { callHook } from '../events.ts'
+import { emitWarning } from '../events.ts'
+
+let hasWarned = false
 
 /**
  * A wrapper's own error, as for its time-out, says nothing of the write. As it is, it would pass for that of the payment, and be stored.
@@ -7,7 +9,8 @@ import { callHook } from '../events.ts'
  */
 export function ofStore(cause: unknown, key: string): unknown {
   if (isAlonceError(cause) || cause instanceof InvariantError) return cause
-  // Lambda logs no cause, and behind HTTP this becomes a response.
-  callHook('a store', () => Promise.reject(cause))
+  // Lambda logs no cause, and behind HTTP this becomes a response. Without its message, which may have a password.
+  if (!hasWarned) emitWarning('alonce: a store has thrown an error of its own, now the cause of STORE_UNAVAILABLE: log it there')
+  hasWarned = true
   return new AlonceError('STORE_UNAVAILABLE', 'The store has failed. Try again later.', { key, cause, maybeApplied: true })
 }

@@ -1,6 +1,8 @@
-import { currentOperation, makeIdempotent } from 'alonce'
+import { currentOperation, makeIdempotent, withIdempotency } from 'alonce'
 import { memoryStore } from 'alonce/memory'
+import { faultyStore } from 'alonce/testing'
 import { expect, test } from 'vitest'
+import { World } from '../support/world.ts'
 
 type Pay = (id: string) => Promise<unknown>
 
@@ -32,4 +34,24 @@ test.each([
   isOpen = false
   await pay?.('p3')
   expect([...charges]).toEqual(expected)
+})
+
+test.each([
+  ['chooses anew', 'retry', ['first', 'fallback']],
+  ['waits under a hold', 'hold', ['first']],
+] as const)('docs/guides/keys.md: after an outage has missed the choice, a retry %s', async (_, onCrash, expected) => {
+  const world = new World()
+  const store = faultyStore(memoryStore({ runtime: world.client() }))
+  const charges: string[] = []
+  const pay = (provider: string) =>
+    withIdempotency({ store, operation: 'pay', key: 'p1', onCrash, onEvent: () => undefined }, async ({ checkpoint }) => {
+      if (provider === 'first') store.wire.cut()
+      charges.push(await checkpoint('provider', () => provider))
+      throw new Error('socket hang up')
+    }).catch(String)
+  await world.run(pay('first'))
+  await world.advance(3_600_000)
+  store.wire.heal()
+  await world.run(pay('fallback'))
+  expect(charges).toEqual(expected)
 })

@@ -67,6 +67,6 @@ test('locks on DynamoDB bring no code for idempotency', async () => {
   const { gzipped, files } = await bundled(
     `export { makeLocked } from 'alonce'; export { dynamodbLockStore } from 'alonce/dynamodb'`,
   )
-  expect(gzipped).toBeLessThanOrEqual(32_600)
+  expect(gzipped).toBeLessThanOrEqual(32_700)
   expect(files.filter((file) => /^idempotency\/|records\/operation|dynamodb\/(operation|large)/.test(file))).toEqual([])
 })

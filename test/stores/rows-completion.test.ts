@@ -169,23 +169,18 @@ test('I40 such an error at the beginning leaves no hold on what has never run', 
   expect(await world.run(withIdempotency(given, () => 'charged'))).toBe('charged')
 })
 
-test.each(['lock.acquire', 'once.extend'] as const)(
-  'I40 nor is such an error at %s stored as the payment’s, and a warning tells of it',
-  async (type) => {
-    using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
-    const world = new World()
-    const given = { ...options(impatient(world, type, false)), onError: 'store' } as const
-    const ledger = { store: given.store, key: 'ledger', onStoreUnavailable: 'run-unprotected', onEvent: given.onEvent } as const
-    const pay = () =>
-      withIdempotency(given, async (operation) => {
-        await operation.extend(100_000)
-        return withLock(ledger, () => 'booked')
-      })
-    await expect(world.run(pay())).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
-    expect(warned.mock.calls.join()).toContain('Timed out')
-    expect(await world.run(pay())).toBe('booked')
-  },
-)
+test.each(['lock.acquire', 'once.extend'] as const)('I40 nor is such an error at %s stored as the payment’s', async (type) => {
+  const world = new World()
+  const given = { ...options(impatient(world, type, false)), onError: 'store' } as const
+  const ledger = { store: given.store, key: 'ledger', onStoreUnavailable: 'run-unprotected', onEvent: given.onEvent } as const
+  const pay = () =>
+    withIdempotency(given, async (operation) => {
+      await operation.extend(100_000)
+      return withLock(ledger, () => 'booked')
+    })
+  await expect(world.run(pay())).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  expect(await world.run(pay())).toBe('booked')
+})
 
 test.each([0, 35_000])('I26 a step that does not fit into its row does not run again, after an outage of %i ms', async (ms) => {
   const world = new World()

@@ -163,7 +163,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
   // What was offered to a transaction comes out: that may be around the call, and would be rolled back for a 503 each time.
-  const isOpen = policy === 'hold' || (attempt.isUncommitted && status !== (offered && answers.status(offered.answer)))
+  const isOpen = attempt.isUncommitted ? status !== (offered && answers.status(offered.answer)) : policy === 'hold'
   const doubt = doubtOf(attempt, status, isOpen)
   if (doubt) return refuse(doubt)
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer

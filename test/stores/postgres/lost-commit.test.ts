@@ -219,6 +219,19 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     expect((await pay(request).finally(() => within.release(true))).status).toBe(answered)
   })
 
+  test('an offered refusal comes out under a hold too, though it has the status of a step’s error', async () => {
+    const within = await pool.connect()
+    const withoutCommit = async () => {
+      const { checkpoint, complete } = currentOperation()
+      await Promise.allSettled([checkpoint('charge', () => Promise.reject({ status: 422 })), within.query('BEGIN')])
+      return complete(new Response(null, { status: 422 }), { within })
+    }
+    const store = postgresStore({ client: pool, ...PATIENT })
+    const pay = fetchIdempotency(withoutCommit, { store, operation: 'pay', onCrash: 'hold' })
+    const request = new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'of a step' } })
+    expect((await pay(request).finally(() => within.release(true))).status).toBe(422)
+  })
+
   test('a refusal that reconcile has offered to an open transaction comes out too', async () => {
     const within = await pool.connect()
     const reconcile = async () => {
