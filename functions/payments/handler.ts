@@ -34,6 +34,7 @@ export function paymentsHandler({ store, provider, ...alonce }: PaymentsOptions)
     // Whoever is on call sees which payment is stuck. A client's id is no secret here.
     label: ({ paymentId, accountId }) => `payment ${paymentId} of account ${accountId}`,
     fingerprint: (payment) => ({ ...payment }),
+    isRefusal: ({ outcome }) => outcome !== 'charged', // told only once the store has it
     retainMs: Infinity, // the caller chooses the id, and may send it again at any time
   })
 

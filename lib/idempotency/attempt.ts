@@ -144,7 +144,7 @@ export class Attempt {
    * Stores the result and resolves to what the caller gets: `value` itself, even when it could not be stored. Only when a newer
    * attempt owns the record does the caller get that one's outcome. `policy`: by default the plan decides (`storeWhen`).
    *
-   * @throws AlonceError `OUTCOME_UNCERTAIN` when a newer attempt owns the record and has no outcome yet
+   * @throws AlonceError `OUTCOME_UNCERTAIN` when a newer attempt owns the record and has no outcome yet, or a refusal is not stored
    */
   complete(value: unknown, policy: ResultPolicy = this.#policyFor(value)): Promise<unknown> {
     return this.#ended ? Promise.resolve(value) : this.#endBy(() => this.#complete(value, policy))
@@ -156,30 +156,36 @@ export class Attempt {
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const isFailure = policy === 'retry' || policy === 'hold'
+    // Where the store is not seen to have it, another attempt may pay, or has paid. Who asks for another run knows that.
+    const unstored = async () => {
+      if (policy !== 'retry' && this.#isRefusal(value)) throw uncertain({ key: this.claim.call.key })
+      return value
+    }
     const transacted = await this.afterTransaction(isFailure)
     if (transacted) {
-      if (transacted.outcome === 'uncertain') return this.#sendingSteps(isFailure ? value : successorsOutcome(this.claim))
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
-      if (transacted.outcome !== 'completed') return isFailure ? value : successorsOutcome(this.claim)
+      const otherwise = () => (isFailure ? unstored() : successorsOutcome(this.claim))
+      if (transacted.outcome === 'uncertain') return this.#sendingSteps(otherwise())
+      if (transacted.outcome !== 'completed') return otherwise()
       const { within } = transacted
       if (!within) return transacted.value
       const timing = this.claim.startTiming()
-      const ending = await this.claim
-        .sendUntilAnswered(timing, (options) => within.ending(options))
-        .catch(() => 'unknown' as const)
+      const ending = await this.claim.sendUntilAnswered(timing, (options) => within.ending(options)).catch(() => 'away' as const)
       if (typeof ending === 'object') return this.#refuse(ending)
       if (ending === 'committed') {
         new Completion(this.claim, timing).report('completed')
         return transacted.value
       }
-      this.isUncommitted = ending === 'unknown'
+      this.isUncommitted = ending !== 'unrecorded'
       if (this.isUncommitted && !isFailure) this.#checkpoints?.leave()
+      // An open transaction may be around the call: our error would roll its refusal back, each time.
+      if (ending === 'unknown' && !isFailure && this.#isRefusal(transacted.value, false)) return value
       // The function's word counts: it may have caught the failure of its transaction, and says so.
-      if (ending === 'unknown') return isFailure ? this.#sendingSteps(value) : value
+      if (this.isUncommitted) return isFailure ? this.#sendingSteps(unstored()) : unstored()
     }
     if (isFailure) {
       await this.#abandon()
-      return value
+      return unstored()
     }
     // Otherwise it may yet end as a failure, which waits for its steps.
     if (this.claim.call.plan.onUnstorable === 'hold') this.#checkpoints?.callOff()
@@ -188,7 +194,12 @@ export class Attempt {
     const timing = this.claim.startTiming()
     const outcome = typeof result === 'string' ? await this.#unstorable(result, timing) : await this.#store(result, timing)
     if (outcome === 'failed' || outcome === 'uncertain') this.unstored ??= 'unanswered'
-    return (await wasReplaced(this.claim, outcome)) ? successorsOutcome(this.claim) : value
+    if (await wasReplaced(this.claim, outcome)) return successorsOutcome(this.claim)
+    return this.unstored === 'unanswered' ? unstored() : value
+  }
+
+  #isRefusal(value: unknown, inDoubt = true): unknown {
+    return askWithin(this.handle, () => askHook('isRefusal', () => this.claim.call.plan.isRefusal?.(value), inDoubt))
   }
 
   /** After a transaction in doubt another attempt may run, and must find the steps that the same outage has missed. */

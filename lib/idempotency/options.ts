@@ -11,7 +11,7 @@ import {
   synchronous,
   wholeNumber,
 } from '../check.ts'
-import { configInvalid } from '../errors.ts'
+import { configInvalid, isAlonceError } from '../errors.ts'
 import { askHook, type OnEvent, unrejected } from '../events.ts'
 import { resultOf, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
@@ -27,7 +27,7 @@ export type ErrorPolicy = 'retry' | 'store' | 'hold'
 
 /**
  * How an operation is made idempotent. `A` is what the key, scope and fingerprint are computed from: the arguments. `R` is the result as
- * `storeWhen` reads it, and `F` as `reconcile` must find it.
+ * `storeWhen` and `isRefusal` read it, and `F` as `reconcile` must find it.
  */
 export interface IdempotencyOptions<A extends readonly unknown[] = readonly unknown[], R = Unchecked, F = Unchecked> {
   readonly store: Store
@@ -85,10 +85,16 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    */
   readonly storeWhen?: ((result: R) => boolean) | undefined
   /**
+   * Whether a result tells its caller that nothing was done, as a decline does: `(result) => result.status === 'declined'`. That is true
+   * only once the store has it, or another attempt may pay. So the call rejects with `OUTCOME_UNCERTAIN` if it is not stored, and only
+   * then is this asked. If it throws, that counts as yes. Default: every result comes out, stored or not.
+   */
+  readonly isRefusal?: ((result: R) => boolean) | undefined
+  /**
    * What an error of the function means. `retry`: the record is given back, the next call runs. `store`: the error is final and thrown
-   * again, with its name, message, `code`, `statusCode`, `expose` and `headers`; errors of Alonce and aborts (`AbortError`) are never
-   * final unless a function says so. `hold`: nobody knows what it has done, so `onCrash` decides; without `onCrash` a function's `hold`
-   * counts as `store`. Default: `retry`, and with `onCrash: 'hold'` or `reconcile` it is `hold`.
+   * again, with its name, message, `code`, `statusCode`, `expose` and `headers`; it does not apply to aborts (`AbortError`) and
+   * errors of Alonce, but where a function says so of an abort or `TRANSACTION_REFUSED`. `hold`: nobody knows what it has done, so `onCrash` decides;
+   * without `onCrash` a function's `hold` stores any error. Default: `retry`, and with `onCrash: 'hold'` or `reconcile` it is `hold`.
    */
   readonly onError?: ErrorPolicy | ((error: unknown) => ErrorPolicy) | undefined
   /**
@@ -142,6 +148,7 @@ export interface Plan {
   readonly signal: AbortSignal | undefined
   readonly retainMs: number
   readonly storeWhen: ((result: unknown) => boolean) | undefined
+  readonly isRefusal: ((result: unknown) => boolean) | undefined
   readonly onError: (error: unknown) => ErrorPolicy
   /** The same for a failure that is a value. */
   readonly onFailure: 'retry' | 'hold'
@@ -180,6 +187,7 @@ export function planOf<A extends readonly unknown[]>(options: IdempotencyOptions
     signal: abortSignal('signal', options.signal),
     retainMs: retentionOf(options.retainMs, store),
     storeWhen: synchronous('storeWhen', options.storeWhen, 'a function of the result'),
+    isRefusal: synchronous('isRefusal', options.isRefusal, 'a function of the result'),
     ...failurePolicy(options),
     ...crashPolicy(options.onCrash),
     onStoreUnavailable: oneOf('onStoreUnavailable', options.onStoreUnavailable, POLICIES) ?? 'reject',
@@ -207,6 +215,7 @@ const NAMES: { readonly [name in keyof Required<IdempotencyOptions>]: true } = {
   signal: true,
   retainMs: true,
   storeWhen: true,
+  isRefusal: true,
   onError: true,
   onCrash: true,
   onStoreUnavailable: true,
@@ -294,21 +303,21 @@ function failurePolicy({
 }: Pick<IdempotencyOptions, 'onError' | 'onCrash'>): Pick<Plan, 'onError' | 'onFailure'> {
   if (given === 'hold' && onCrash === 'retry') throw configInvalid('onError', '"hold" needs onCrash "hold" or { reconcile }.')
   const usual = onCrash === 'retry' ? 'retry' : 'hold'
-  const judge =
-    typeof given === 'function' ? synchronous('onError', given) : judgeOf(oneOf('onError', given, ['retry', 'store', 'hold']))
+  const judge = typeof given === 'function' ? synchronous('onError', given) : undefined
+  const word = typeof given === 'function' ? undefined : oneOf('onError', given, ['retry', 'store', 'hold'])
+  // "All that I don't know is final" must not store "call again". But a function may know what a refused condition or an abort means.
+  const isPassing = (error: unknown) =>
+    judge ? saysNotNow(error, []) && !isAlonceError(error, 'TRANSACTION_REFUSED') : saysNotNow(error)
   return {
     onFailure: given === 'retry' ? given : usual,
     // The handler's own error matters more than that of the function that judges it.
     onError: (error) => {
-      const policy = askHook<unknown>('onError', () => judge(error), undefined)
-      if (policy === 'retry' || policy === 'store') return policy
+      const policy = judge ? askHook('onError', () => judge(error), undefined) : word
+      if (policy === 'retry' || (policy === 'store' && !readable(() => isPassing(error)))) return policy
       return policy === 'hold' && usual === 'retry' ? 'store' : usual
     },
   }
 }
-
-const judgeOf = (policy: ErrorPolicy | undefined) => (error: unknown) =>
-  policy === 'store' && readable(() => saysNotNow(error)) ? undefined : policy
 
 function crashPolicy(given: IdempotencyOptions['onCrash'] = 'retry'): Pick<Plan, 'hold' | 'reconcile'> {
   if (typeof given === 'object' && typeof given?.reconcile === 'function') {

@@ -1,5 +1,6 @@
 import { AlonceError, isAlonceError } from '../errors.ts'
 import { startTiming } from '../lease/timing.ts'
+import { ofStore } from '../stores/foreign-error.ts'
 import type { Call } from './claim.ts'
 import type { LegacyOutcome, LegacyRecords } from './legacy-records.ts'
 
@@ -24,10 +25,11 @@ export async function consult(
     if (earlier.status !== 'completed') throw refusal(earlier, call.key)
     report('replayed', { reason: 'predecessor', ...timing.elapsed() })
     return { kind: 'replay', value: earlier.value }
-  } catch (error) {
+  } catch (thrown) {
+    const error = ofStore(thrown, call.key)
     if (!isAlonceError(error)) throw error
     const reason = 'predecessor'
-    if (error.code === 'STORE_UNAVAILABLE' && plan.onStoreUnavailable === 'run-unprotected') {
+    if (isAlonceError(thrown, 'STORE_UNAVAILABLE') && plan.onStoreUnavailable === 'run-unprotected') {
       // Our own record still protects the call; from what the predecessor may know, nothing does.
       report('run-unprotected', { reason, code: error.code, ...timing.elapsed() })
       return undefined

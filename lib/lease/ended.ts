@@ -79,13 +79,16 @@ export function aggregated(error: unknown): unknown[] {
   return found
 }
 
-/** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
-export function saysNotNow(error: unknown): boolean {
+/** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So do `aborts`. */
+export function saysNotNow(error: unknown, aborts: readonly unknown[] = ABORTS): boolean {
+  const { name, message, originalError } = Object(error)
+  const all = (errors: unknown[]) => errors.every((one) => saysNotNow(one, aborts))
   const errors = aggregated(error)
-  if (errors.length > 0) return errors.every(saysNotNow)
-  if (error instanceof Error && 'suppressed' in error && 'error' in error)
-    return [error.error, error.suppressed].every(saysNotNow)
-  return isAlonceError(error) ? !hasRun(error) : ABORTS.includes(Object(error).name)
+  if (errors.length > 0) return all(errors)
+  if (error instanceof Error && 'suppressed' in error && 'error' in error) return all([error.error, error.suppressed])
+  // That of p-retry is no abort: it only ends the retries.
+  if (name === 'AbortError' && originalError && originalError.message === message) return all([originalError])
+  return isAlonceError(error) ? !hasRun(error) : aborts.includes(name)
 }
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */

@@ -10,7 +10,8 @@ let hasWarned = false
 export function ofStore(cause: unknown, key: string): unknown {
   if (isAlonceError(cause) || cause instanceof InvariantError) return cause
   // Lambda logs no cause, and behind HTTP this becomes a response. Without its message, which may have a password.
-  if (!hasWarned) emitWarning('alonce: a store has thrown an error of its own, now the cause of STORE_UNAVAILABLE: log it there')
+  if (!hasWarned)
+    emitWarning('alonce: a store has thrown an error of its own, now the cause of STORE_UNAVAILABLE: let it log that')
   hasWarned = true
   return new AlonceError('STORE_UNAVAILABLE', 'The store has failed. Try again later.', { key, cause, maybeApplied: true })
 }

@@ -40,6 +40,7 @@ describe('docs/reference/options.md', () => {
       fingerprint: true,
       fingerprintVersion: true,
       storeWhen: true,
+      isRefusal: true,
       retainMs: true,
       waitMs: true,
       signal: true,

@@ -1,3 +1,4 @@
+import { faultyStore } from 'alonce/testing'
 import type { Context } from 'aws-lambda'
 import { expect, test } from 'vitest'
 import { postEvent } from '../../demo/clients.ts'
@@ -45,6 +46,17 @@ test('Each payment is charged with its own downstream key', async () => {
   const keys = provider.asked.map(({ key }) => key)
   expect(keys[0]).toBeTypeOf('string')
   expect(new Set(keys).size).toBe(2)
+})
+
+test('V6 a decline that the store has not taken is not told: the client sends the payment again', async () => {
+  const [world, provider] = [new World(), new FakeProvider()]
+  const store = faultyStore(memoryStore({ runtime: world.client() }))
+  provider.answer = async () => {
+    store.wire.cut()
+    return { outcome: 'refused', reason: 'no funds' }
+  }
+  const handler = paymentsHandler({ store, provider, onEvent: () => undefined })
+  expect(await world.run(post(handler, payment))).toMatchObject({ status: 503 })
 })
 
 test('I43 a paymentId that comes again after years is charged no more, whatever its amount', async () => {

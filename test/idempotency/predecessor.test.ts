@@ -125,6 +125,15 @@ test('only an outage is excused: a refused permission rejects whatever the user 
   await expect(pay('p1')).rejects.toBe(denied)
 })
 
+test('its own error does not pass for the payment’s, and is no outage', async () => {
+  using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const cause = new Error('connect ECONNREFUSED')
+  const { pay, runs, events } = scene(() => Promise.reject(cause), { onStoreUnavailable: 'run-unprotected' })
+  await expect(pay('p1')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', cause })
+  expect(runs).toEqual([])
+  expect(events).toMatchObject([{ event: 'rejected', reason: 'predecessor', code: 'STORE_UNAVAILABLE' }])
+})
+
 test('something else than a reader is refused at once', () => {
   const store = memoryStore()
   const predecessor = {} as LegacyRecords<[string]>

@@ -28,6 +28,7 @@ describe('options are checked when the handler is made', () => {
     ['concurrency', () => idempotentBatch(fine, { ...valid, concurrency: 1001 })],
     ['minRemainingMs', () => idempotentBatch(fine, { ...valid, minRemainingMs: -1 })],
     ['onRecordFailure', () => idempotentBatch(fine, { ...valid, onRecordFailure: 'log' as never })],
+    ['isRefusal', () => idempotentBatch(fine, { ...valid, isRefusal: () => true } as never)],
     ['codec', () => idempotentBatch(fine, { ...valid, codec: {} } as never)],
     ['fingerprnt', () => idempotentKinesisBatch(fine, { ...valid, fingerprnt: 1 } as never)],
     ['operation', () => idempotentDynamoDBBatch(fine, { ...valid, operation: undefined as never })],

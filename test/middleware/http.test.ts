@@ -43,6 +43,7 @@ describe('options are checked when the handler is made', () => {
     ['fingerprnt', () => httpIdempotency(fine, { ...valid, fingerprnt: 1 } as never)],
     ['fingerprint', () => httpIdempotency(fine, { ...valid, fingerprint: 'body' as never })],
     ['fingerprint', () => fetchIdempotency(answers, { ...valid, fingerprint: (_, body, account?: string) => [account, body] })],
+    ['isRefusal', () => httpIdempotency(fine, { ...valid, isRefusal: () => true } as never)],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: 500 as never })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: (status) => ({ 200: true })[status] as boolean })],
     ['storeWhen', () => httpIdempotency(fine, { ...valid, storeWhen: ((response: Response) => response.ok) as never })],
@@ -1427,6 +1428,7 @@ test('isFinalStatus, where storeWhen gets the whole result, is told of, and noth
 test.each([
   ['stays held', { status: 404 }, 404, undefined, 409],
   ['stays held', { statusCode: 400 }, 400, undefined, 409],
+  ['stays held though it is never stored', { status: 403 }, 403, undefined, 409],
   ['is stored if it is a refused payment', { statusCode: 402 }, 402, undefined, 402],
   ['is stored if the handler has chosen it', { status: 404 }, 400, undefined, 400],
   ['is stored if it is no failure', { status: 200 }, 200, undefined, 200],

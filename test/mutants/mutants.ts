@@ -518,8 +518,8 @@ const bugs = {
     },
     {
       name: 'an attempt that was taken over reports success',
-      find: 'return (await wasReplaced(this.claim, outcome)) ? successorsOutcome(this.claim) : value',
-      replace: 'return value',
+      find: 'if (await wasReplaced(this.claim, outcome)) return successorsOutcome(this.claim)',
+      replace: '',
     },
     {
       name: 'an attempt completes again after its transaction',
@@ -583,8 +583,8 @@ const bugs = {
     },
     {
       name: 'an outage of the previous library’s table is ignored',
-      find: "error.code === 'STORE_UNAVAILABLE' && plan.onStoreUnavailable === 'run-unprotected'",
-      replace: "error.code === 'STORE_UNAVAILABLE'",
+      find: "isAlonceError(thrown, 'STORE_UNAVAILABLE') && plan.onStoreUnavailable === 'run-unprotected'",
+      replace: "isAlonceError(thrown, 'STORE_UNAVAILABLE')",
     },
   ],
   'idempotency/reconcile.ts': [

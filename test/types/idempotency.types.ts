@@ -162,6 +162,8 @@ makeIdempotent(async (_id: string) => ({ statusCode: 200 }), {
   key: (id) => id,
   // @ts-expect-error it gets the result, not a status as behind HTTP
   storeWhen: (status) => status < 500,
+  // @ts-expect-error a member that the result does not have
+  isRefusal: (result) => result.declined,
 })
 
 // What docs/reference/limits.md leaves to the compiler.

@@ -6,7 +6,7 @@ import type { LambdaContext } from '../../lease/invocation.ts'
 import { DAY_MS } from '../../records/time.ts'
 
 /** As for `makeIdempotent`, with `key`, `scope` and `fingerprint` as functions of the record. Results of records are not kept. */
-export interface BatchOptions<R> extends Omit<IdempotencyOptions<[record: R]>, 'codec' | 'onUnstorable' | 'storeWhen'> {
+export interface BatchOptions<R> extends Omit<IdempotencyOptions<[record: R]>, (typeof NOT_HERE)[number]> {
   /** How many records run at once, 1 to 1000. Default: 10. */
   readonly concurrency?: number | undefined
   /**
@@ -49,7 +49,7 @@ const MAX_AT_ONCE = 1000
 /** A message can come back after up to 14 days, from a dead-letter queue too. */
 const RETAIN_MS = 15 * DAY_MS
 const MAX_MS = 900_000
-const NOT_HERE = ['codec', 'onUnstorable', 'storeWhen']
+const NOT_HERE = ['codec', 'onUnstorable', 'storeWhen', 'isRefusal'] as const
 
 /** @throws AlonceError `CONFIG_INVALID`, naming the option */
 export function batchSettings<R>(options: BatchOptions<R>): BatchSettings<R> {

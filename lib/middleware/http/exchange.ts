@@ -60,16 +60,14 @@ export async function exchange<A>(
   }
   let begun: CallDecision
   try {
-    begun = await beginOperation(finding(planFor(settings, asked), answers), { args: [asked.original], context, around })
+    const own = { ...planFor(settings, asked), isRefusal: (kept: unknown) => isRefusal(kept, answers, settings) }
+    begun = await beginOperation(finding(own, answers), { args: [asked.original], context, around })
   } catch (error) {
     return refuse(error)
   }
   switch (begun.kind) {
-    case 'replay': {
-      const answer = answers.replay(begun.value)
-      const doubt = begun.attempt && doubtOf(begun.attempt, answers.status(answer))
-      return doubt ? refuse(doubt) : answer
-    }
+    case 'replay':
+      return answers.replay(begun.value)
     case 'rethrow':
       return refuse(begun.error)
     case 'unprotected':
@@ -148,7 +146,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   }
   const [ran] = await Promise.allSettled([runWithin(withWriting(attempt.handle, writing), respond)])
   if (ran.status === 'rejected') return attempt.fail(ran.reason).then(() => Promise.reject(ran.reason), refuse)
-  const { answer, kept, policy, isStream, status } = ran.value
+  const { answer, kept, policy, isStream, isOfStep } = ran.value
   if (isStillRead(answer)) attempt.silence()
   // A transaction that the handler has not waited for must begin before the attempt ends.
   await reading?.catch(() => undefined)
@@ -162,17 +160,16 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
-  // What was offered to a transaction comes out: that may be around the call, and would be rolled back for a 503 each time.
-  const isOpen = attempt.isUncommitted ? status !== (offered && answers.status(offered.answer)) : policy === 'hold'
-  const doubt = doubtOf(attempt, status, isOpen)
-  if (doubt) return refuse(doubt)
+  if (isOfStep) return refuse(uncertain({ key: attempt.handle.key }))
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
 
-/** A refusal that the store has not taken is no more final than such an error: another attempt may pay, or has paid. */
-const doubtOf = ({ unstored, handle }: Attempt, status: unknown, isOpen = false): AlonceError | undefined =>
-  (isOpen || unstored === 'unanswered') && Number(status) >= 400 ? uncertain({ key: handle.key }) : undefined
+/** Whether its client takes it for a final "no". `kept` is the answer itself, if nothing was kept of that. */
+function isRefusal<A>(kept: unknown, answers: Answers<A>, { stores }: HttpSettings): boolean {
+  const status = Number(readable(() => Object(kept).statusCode ?? answers.status(kept as A)))
+  return status >= 400 && status <= 599 && stores(status)
+}
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */
 const withWriting = (handle: Operation, writing: Writing): Operation =>
@@ -199,8 +196,8 @@ interface Judged {
   readonly kept: unknown
   readonly policy: ResultPolicy
   readonly isStream?: boolean
-  /** Of an answer that its client takes for final. */
-  readonly status?: number
+  /** A 4xx that is another service's, and says nothing of the payment. */
+  readonly isOfStep?: boolean
 }
 
 /** The handler has run: whatever is wrong with its answer, a body that breaks off too, does not make it run again. */
@@ -215,12 +212,12 @@ async function judged<A>(
     if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
+    if (comesOfStep(status, attempt)) return { kept: answer, policy: 'hold', isOfStep: status < 500 }
     const isFree = NOT_LET_IN.has(status) && !attempt.claim.started.crashed
     if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
-    if (plan.hold && comesOfStep(status, attempt)) return { kept: answer, policy: 'hold', status }
     const keeping = await answers.keep(answer)
     if (keeping === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
-    return { ...keeping, policy: 'store', status }
+    return { ...keeping, policy: 'store' }
   } catch (error) {
     return { kept: answer, policy: isAlonceError(error, 'RESULT_TOO_LARGE') ? 'too-large' : 'unstorable' }
   }

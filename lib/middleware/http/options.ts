@@ -10,7 +10,7 @@ import { type Asked, defaultFingerprint } from './request.ts'
  * Give a `scope` wherever several callers use one endpoint: without it, two that send the same key share a response.
  */
 export interface HttpIdempotencyOptions<Q>
-  extends Omit<IdempotencyOptions<[request: Q]>, 'key' | 'fingerprint' | 'predecessor' | 'storeWhen'> {
+  extends Omit<IdempotencyOptions<[request: Q]>, 'key' | 'fingerprint' | 'predecessor' | 'storeWhen' | 'isRefusal'> {
   /** Default: `Idempotency-Key`. */
   readonly header?: string | undefined
   /** Requests with other methods go to the handler as they are. Default: `POST` and `PATCH`. */
@@ -86,6 +86,7 @@ export function httpSettings<Q>(options: HttpIdempotencyOptions<Q>): HttpSetting
   if ('key' in options) throw configInvalid('key', 'is the header of the request: use "header" to name another one.')
   // What another library has stored is no response that this one could send again as it sends its own.
   if ('predecessor' in options) throw configInvalid('predecessor', 'is not an option of HTTP: use makeIdempotent meanwhile.')
+  if ('isRefusal' in options) throw configInvalid('isRefusal', 'is not an option of HTTP: a final status of 400 or more is one.')
   const { header, methods, fingerprint, storeWhen, omitHeaders, statuses, documentationUrl, ...rest } = options
   for (const [name, given] of Object.entries({ fingerprint, storeWhen })) synchronous(name, given)
   return {

@@ -144,12 +144,15 @@ describe.each(backends)('ownership on $name', (backend) => {
     expect(done).toEqual(['step', 'bare', 'bare'])
   })
 
-  test('I30 but it does where its own function says so, as the guide warns', async () => {
+  test.each([
+    ['store', { value: 'charged' }],
+    ['hold', { error: { code: 'OUTCOME_UNCERTAIN' } }],
+  ] as const)('I30 where its own function says %s, the next call gets %j', async (policy, next) => {
     const s = await stage(backend)
     const order = (pay: () => unknown) =>
-      s.world.run(outcome(withIdempotency({ ...options(s.actor()), operation: 'order', onError: () => 'store' }, pay)))
+      s.world.run(outcome(withIdempotency({ ...options(s.actor()), operation: 'order', onError: () => policy }, pay)))
     await order(() => withIdempotency({ ...options(s.actor()), signal: AbortSignal.abort() }, () => 'charged'))
-    expect(await order(() => 'charged')).toMatchObject({ error: { code: 'OUTCOME_UNCERTAIN' } })
+    expect(await order(() => 'charged')).toMatchObject(next)
   })
 
   test('a mistake that the store has not taken still says that the function has run', async () => {
@@ -162,7 +165,7 @@ describe.each(backends)('ownership on $name', (backend) => {
     expect(await s.world.run(outcome(call))).toMatchObject({ error: { code: 'CONFIG_INVALID', maybeApplied: true } })
   })
 
-  test('a refusal that is returned comes out while the store is away, though another has paid, as the options say', async () => {
+  test('without isRefusal, a refusal that is returned comes out while the store is away, though another has paid, as the options say', async () => {
     const s = await stage(backend)
     const a = s.actor()
     const zombie = await sleeping(s, a)

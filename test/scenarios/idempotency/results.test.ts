@@ -53,6 +53,10 @@ const strict = (target: object): object =>
     get: (it, name) => (name === 'then' || name === 'toJSON' || name in it ? Reflect.get(it, name) : expect.fail('no such name')),
   })
 
+/** As p-retry's `AbortError`, which says "do not try again". */
+const endOfRetries = (originalError: Error) =>
+  Object.assign(new Error(originalError.message), { name: 'AbortError', originalError })
+
 describe.each(backends)('results on $name', (backend) => {
   test.each([
     ['undefined', undefined],
@@ -386,16 +390,22 @@ describe.each(backends)('results on $name', (backend) => {
     expect(runs).toBe(1)
   })
 
-  test('I30 an error of Alonce is not final unless a function says so', async () => {
-    const s = await stage(backend)
-    const busy = new AlonceError('LOCK_HELD', 'The account is busy.')
-    const { runs } = await twice(
-      s,
-      () => {
-        throw busy
-      },
-      { onError: 'store' },
-    )
-    expect(runs).toBe(2)
+  test.each([
+    ['a lock that is held', new AlonceError('LOCK_HELD', 'The account is busy.'), [2, 2]],
+    ['an inner operation that runs', new AlonceError('IN_PROGRESS', 'Try again.'), [2, 2]],
+    ['an abort', AbortSignal.abort().reason, [2, 1]],
+    ['a decline that ends p-retry', endOfRetries(new Error('Declined.')), [1, 1]],
+    ['an error of Alonce that ends it', endOfRetries(new AlonceError('IN_PROGRESS', 'Try again.')), [2, 2]],
+    [
+      'an abort with the error that it has caused',
+      Object.assign(endOfRetries(new Error('reset')), { message: 'Aborted.' }),
+      [2, 1],
+    ],
+    ['a refused transaction', new AlonceError('TRANSACTION_REFUSED', 'Not enough money.'), [2, 1]],
+    ['an error of one’s own around it', new Error('Busy.', { cause: new AlonceError('LOCK_HELD', 'Busy.') }), [1, 1]],
+  ])('I30 whether %s is final, by the word "store" and by a function', async (_, error, expected) => {
+    const runsWith = async (onError: 'store' | (() => 'store')) =>
+      (await twice(await stage(backend), () => Promise.reject(error), { onError })).runs
+    expect([await runsWith('store'), await runsWith(() => 'store')]).toEqual(expected)
   })
 })

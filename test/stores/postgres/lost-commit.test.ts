@@ -219,7 +219,50 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     expect((await pay(request).finally(() => within.release(true))).status).toBe(answered)
   })
 
-  test('an offered refusal comes out under a hold too, though it has the status of a step’s error', async () => {
+  test.each([
+    ['paid', 'declined', 'OUTCOME_UNCERTAIN'],
+    ['declined', 'declined', 'declined'],
+    ['unreadable', 'declined', 'OUTCOME_UNCERTAIN'],
+  ])('V6 while "%s" may yet be committed, isRefusal makes of "%s": %s', async (completed, returned, expected) => {
+    const within = await pool.connect()
+    const store = postgresStore({ client: pool, ...PATIENT })
+    const isRefusal = (result: string) => {
+      if (result === 'unreadable') throw new TypeError('no status')
+      return result === 'declined'
+    }
+    const call = withIdempotency({ store, operation: 'pay', key: [completed, returned], isRefusal }, async ({ complete }) => {
+      await within.query('BEGIN')
+      await complete(completed, { within })
+      return returned
+    })
+    expect(await call.catch(({ code }) => code).finally(() => within.release(true))).toBe(expected)
+  })
+
+  test.each([
+    ['its own COMMIT is lost', 402],
+    ['a payment’s COMMIT has no answer, and the next turn fails', 201],
+  ])('V6 a 402 does not come out while the database is away, if %s', async (key, first) => {
+    const within = await pool.connect()
+    let isAway = false
+    const query = (text: string, values: unknown[]) => (isAway ? Promise.reject(new Error('cut')) : pool.query(text, values))
+    const swallowing = async () => {
+      const complete = (status: number, client: object) =>
+        currentOperation().complete(new Response(null, { status }), { within: client })
+      await within.query('BEGIN')
+      await complete(first, within)
+      await within.query(first === 201 ? 'COMMIT' : 'ROLLBACK')
+      isAway = true
+      if (first === 201) await expect(complete(402, { query })).rejects.toThrow('cut')
+      return new Response(null, { status: 402 })
+    }
+    const options = { store: postgresStore({ client: { query }, ...PATIENT }), operation: 'pay', onEvent: () => undefined }
+    // The database is asked again for 10 seconds, unless the lease ends first.
+    const pay = fetchIdempotency(swallowing, { ...options, leaseMs: 3000 })
+    const request = new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': `away-${first}` } })
+    expect((await pay(request).finally(() => within.release(true))).status, key).toBe(503)
+  })
+
+  test('V6 an offered refusal does not come out if it has the status of a step’s error that is held', async () => {
     const within = await pool.connect()
     const withoutCommit = async () => {
       const { checkpoint, complete } = currentOperation()
@@ -229,7 +272,7 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     const store = postgresStore({ client: pool, ...PATIENT })
     const pay = fetchIdempotency(withoutCommit, { store, operation: 'pay', onCrash: 'hold' })
     const request = new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': 'of a step' } })
-    expect((await pay(request).finally(() => within.release(true))).status).toBe(422)
+    expect((await pay(request).finally(() => within.release(true))).status).toBe(503)
   })
 
   test('a refusal that reconcile has offered to an open transaction comes out too', async () => {
