@@ -156,11 +156,7 @@ export class Attempt {
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const isFailure = policy === 'retry' || policy === 'hold'
-    // Where the store is not seen to have it, another attempt may pay, or has paid. Who asks for another run knows that.
-    const unstored = async () => {
-      if (policy !== 'retry' && this.#isRefusal(value)) throw uncertain({ key: this.claim.call.key })
-      return value
-    }
+    const unstored = () => this.#unlessMisleading(value, policy)
     const transacted = await this.afterTransaction(isFailure)
     if (transacted) {
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
@@ -178,10 +174,12 @@ export class Attempt {
       }
       this.isUncommitted = ending !== 'unrecorded'
       if (this.isUncommitted && !isFailure) this.#checkpoints?.leave()
-      // An open transaction may be around the call: our error would roll its refusal back, each time.
-      if (ending === 'unknown' && !isFailure && this.#isRefusal(transacted.value, false)) return value
       // The function's word counts: it may have caught the failure of its transaction, and says so.
-      if (this.isUncommitted) return isFailure ? this.#sendingSteps(unstored()) : unstored()
+      if (this.isUncommitted) {
+        // An open transaction may be around the call: our error would roll its refusal back, each time.
+        const told = ending === 'unknown' && this.#isRefusal(transacted.value, false) ? value : unstored()
+        return isFailure ? this.#sendingSteps(told) : told
+      }
     }
     if (isFailure) {
       await this.#abandon()
@@ -196,6 +194,14 @@ export class Attempt {
     if (outcome === 'failed' || outcome === 'uncertain') this.unstored ??= 'unanswered'
     if (await wasReplaced(this.claim, outcome)) return successorsOutcome(this.claim)
     return this.unstored === 'unanswered' ? unstored() : value
+  }
+
+  /** For a value that the store is not seen to have. Who asks for another run knows that it may pay, but not that one has paid. */
+  async #unlessMisleading(value: unknown, policy: ResultPolicy): Promise<unknown> {
+    const { lease, call } = this.claim
+    if ((policy !== 'retry' || this.isUncommitted || lease.hasEndedEarly) && this.#isRefusal(value))
+      throw uncertain({ key: call.key })
+    return value
   }
 
   #isRefusal(value: unknown, inDoubt = true): unknown {

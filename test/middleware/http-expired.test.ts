@@ -26,3 +26,16 @@ test('nor does the end of a lock around the call', async () => {
   })
   await expect(world.run(locked)).rejects.toMatchObject({ code: 'LEASE_EXPIRED', key: 'account' })
 })
+
+test.each([
+  ['in time', 0, 'retry', 402],
+  ['after another attempt may have paid', 5000, 'retry', 503],
+  ['that stays held', 0, 'hold', 503],
+] as const)('V6 a 402 that storeWhen does not keep, %s', async (_, ms, onCrash, status) => {
+  const world = new World()
+  const runtime = world.client()
+  const refuse = () => sleep(runtime.timer, ms).then(() => new Response(null, { status: 402 }))
+  const own = { store: memoryStore({ runtime }), onCrash, leaseMs: 1000, timeoutMs: 1000, onEvent: () => undefined }
+  const pay = fetchIdempotency(refuse, { ...OPTIONS, ...own, storeWhen: (given) => given < 400 })
+  expect((await world.run(pay(request()))).status).toBe(status)
+})

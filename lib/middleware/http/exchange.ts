@@ -11,7 +11,7 @@ import { refuseItem, snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
 import { escapePart } from '../../records/key.ts'
-import { type HttpSettings, planFor } from './options.ts'
+import { type HttpSettings, isFinalStatus, planFor } from './options.ts'
 import { badKey, type Problem, problemOf } from './problem.ts'
 import type { Asked } from './request.ts'
 
@@ -168,7 +168,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
 /** Whether its client takes it for a final "no". `kept` is the answer itself, if nothing was kept of that. */
 function isRefusal<A>(kept: unknown, answers: Answers<A>, { stores }: HttpSettings): boolean {
   const status = Number(readable(() => Object(kept).statusCode ?? answers.status(kept as A)))
-  return status >= 400 && status <= 599 && stores(status)
+  return status >= 400 && status <= 599 && (isFinalStatus(status) || stores(status))
 }
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */

@@ -204,20 +204,26 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
   })
 
   test.each([
-    [201, 402, 503],
-    [402, 402, 402],
-    [201, 201, 201],
-  ])('V6 while a %i may yet be committed, a %i is answered as %i', async (completed, returned, answered) => {
-    const within = await pool.connect()
-    const withoutCommit = async () => {
-      await within.query('BEGIN')
-      await currentOperation().complete(new Response(null, { status: completed }), { within })
-      return new Response(null, { status: returned })
-    }
-    const pay = fetchIdempotency(withoutCommit, { store: postgresStore({ client: pool, ...PATIENT }), operation: 'pay' })
-    const request = new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': `${completed}-${returned}` } })
-    expect((await pay(request).finally(() => within.release(true))).status).toBe(answered)
-  })
+    [201, 402, 503, 500],
+    [201, 402, 503, 400],
+    [402, 402, 402, 500],
+    [402, 402, 402, 400],
+    [201, 201, 201, 500],
+  ])(
+    'V6 while a %i may yet be committed, a %i is answered as %i, storing below %i',
+    async (completed, returned, answered, limit) => {
+      const within = await pool.connect()
+      const withoutCommit = async () => {
+        await within.query('BEGIN')
+        await currentOperation().complete(new Response(null, { status: completed }), { within })
+        return new Response(null, { status: returned })
+      }
+      const store = postgresStore({ client: pool, ...PATIENT })
+      const pay = fetchIdempotency(withoutCommit, { store, operation: `pay-${limit}`, storeWhen: (status) => status < limit })
+      const request = new Request('http://shop/', { method: 'POST', headers: { 'Idempotency-Key': `${completed}-${returned}` } })
+      expect((await pay(request).finally(() => within.release(true))).status).toBe(answered)
+    },
+  )
 
   test.each([
     ['paid', 'declined', 'OUTCOME_UNCERTAIN'],
