@@ -156,7 +156,7 @@ export class Attempt {
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const isFailure = policy === 'retry' || policy === 'hold'
-    const unstored = () => this.#unlessMisleading(value, policy)
+    const unstored = () => this.#unlessMisleading(value, isFailure)
     const transacted = await this.afterTransaction(isFailure)
     if (transacted) {
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
@@ -196,11 +196,10 @@ export class Attempt {
     return this.unstored === 'unanswered' ? unstored() : value
   }
 
-  /** For a value that the store is not seen to have. Who asks for another run knows that it may pay, but not that one has paid. */
-  async #unlessMisleading(value: unknown, policy: ResultPolicy): Promise<unknown> {
+  /** For a value that the store is not seen to have. Who does not store a failure knows that a later run may pay, not that one has. */
+  async #unlessMisleading(value: unknown, isFailure: boolean): Promise<unknown> {
     const { lease, call } = this.claim
-    if ((policy !== 'retry' || this.isUncommitted || lease.hasEndedEarly) && this.#isRefusal(value))
-      throw uncertain({ key: call.key })
+    if ((!isFailure || this.isUncommitted || lease.hasEndedEarly) && this.#isRefusal(value)) throw uncertain({ key: call.key })
     return value
   }
 

@@ -9,7 +9,8 @@ import type { SendOptions } from '../records/command.ts'
 export interface LegacyRecords<A extends readonly unknown[] = readonly unknown[]> {
   /**
    * What is known there of the request with these arguments; `undefined`: nothing that counts any more. The arguments are read
-   * before the first `await`.
+   * before the first `await`. An error of your own that it throws at once, as for a bad payload, comes out as it is; one with which it
+   * rejects, as the `cause` of `STORE_UNAVAILABLE`.
    *
    * @throws AlonceError what a store throws
    */

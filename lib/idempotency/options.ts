@@ -11,9 +11,9 @@ import {
   synchronous,
   wholeNumber,
 } from '../check.ts'
-import { configInvalid, isAlonceError } from '../errors.ts'
+import { configInvalid } from '../errors.ts'
 import { askHook, type OnEvent, unrejected } from '../events.ts'
-import { resultOf, saysNotNow } from '../lease/ended.ts'
+import { leavesOpen, resultOf, saysNotNow } from '../lease/ended.ts'
 import { DEFAULT_LEASE_MS } from '../lease/lease.ts'
 import type { OnceBegin, Replies, SendOptions } from '../records/command.ts'
 import type { KeyPart } from '../records/key.ts'
@@ -93,8 +93,9 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /**
    * What an error of the function means. `retry`: the record is given back, the next call runs. `store`: the error is final and thrown
    * again, with its name, message, `code`, `statusCode`, `expose` and `headers`; it does not apply to aborts (`AbortError`) and
-   * errors of Alonce, but where a function says so of an abort or `TRANSACTION_REFUSED`. `hold`: nobody knows what it has done, so `onCrash` decides;
-   * without `onCrash` a function's `hold` stores any error. Default: `retry`, and with `onCrash: 'hold'` or `reconcile` it is `hold`.
+   * errors of Alonce; a function's `store` does, but for `IN_PROGRESS` and those with the status 503. `hold`: nobody knows what it has
+   * done, so `onCrash` decides; without `onCrash` a function's `hold` stores any error. Default: `retry`, and
+   * with `onCrash: 'hold'` or `reconcile` it is `hold`.
    */
   readonly onError?: ErrorPolicy | ((error: unknown) => ErrorPolicy) | undefined
   /**
@@ -305,9 +306,8 @@ function failurePolicy({
   const usual = onCrash === 'retry' ? 'retry' : 'hold'
   const judge = typeof given === 'function' ? synchronous('onError', given) : undefined
   const word = typeof given === 'function' ? undefined : oneOf('onError', given, ['retry', 'store', 'hold'])
-  // "All that I don't know is final" must not store "call again". But a function may know what a refused condition or an abort means.
-  const isPassing = (error: unknown) =>
-    judge ? saysNotNow(error, []) && !isAlonceError(error, 'TRANSACTION_REFUSED') : saysNotNow(error)
+  // A function may know what an abort or a held lock means. But "all that I don't know is final" must not store "call again".
+  const isPassing = judge ? leavesOpen : saysNotNow
   return {
     onFailure: given === 'retry' ? given : usual,
     // The handler's own error matters more than that of the function that judges it.

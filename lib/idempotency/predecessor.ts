@@ -19,14 +19,16 @@ export async function consult(
 ): Promise<{ readonly kind: 'replay'; readonly value: unknown } | undefined> {
   const { plan, report, limit, startedAt } = call
   const timing = startTiming(plan.store.runtime.clock, startedAt)
+  let finding: ReturnType<LegacyRecords['find']> | undefined
   try {
-    const earlier = await predecessor.find(args, { timeoutMs: limit.requestMs(startedAt), ...timing.options })
+    finding = predecessor.find(args, { timeoutMs: limit.requestMs(startedAt), ...timing.options })
+    const earlier = await finding
     if (!earlier) return undefined
     if (earlier.status !== 'completed') throw refusal(earlier, call.key)
     report('replayed', { reason: 'predecessor', ...timing.elapsed() })
     return { kind: 'replay', value: earlier.value }
   } catch (thrown) {
-    const error = ofStore(thrown, call.key)
+    const error = finding === undefined ? thrown : ofStore(thrown, call.key)
     if (!isAlonceError(error)) throw error
     const reason = 'predecessor'
     if (isAlonceError(thrown, 'STORE_UNAVAILABLE') && plan.onStoreUnavailable === 'run-unprotected') {

@@ -62,19 +62,28 @@ class PowertoolsReader implements LegacyRecords {
     return this.#settings.requests.runtime.clock.wall() > this.#settings.untilMs
   }
 
-  async find(args: readonly unknown[], options: SendOptions): Promise<LegacyOutcome | undefined> {
-    const { requests, payload, validation, keyPrefix, hashFunction } = this.#settings
-    if (this.#isOver()) return undefined
+  /** Not async: what `payload` and `validation` throw is no outage. */
+  find(args: readonly unknown[], options: SendOptions): Promise<LegacyOutcome | undefined> {
+    const { requests, payload, validation, hashFunction } = this.#settings
+    if (this.#isOver()) return Promise.resolve(undefined)
     const selected = payload(args)
     if (isMissing(selected)) {
       if (!this.#hasWarned) emitWarning(NOTHING_SELECTED)
       this.#hasWarned = true
-      return undefined
+      return Promise.resolve(undefined)
     }
     const expected = validation && spellings(validation(args) ?? null, hashFunction)
     const call = new Call(requests.runtime, requests.totalTimeoutMs, options)
-    for (const spelling of spellings(selected, hashFunction)) {
-      const item = await this.#get(`${keyPrefix}#${spelling}`, call)
+    return this.#first(spellings(selected, hashFunction), expected, call)
+  }
+
+  async #first(
+    hashes: Iterable<string>,
+    expected: ReadonlySet<string> | undefined,
+    call: Call,
+  ): Promise<LegacyOutcome | undefined> {
+    for (const hash of hashes) {
+      const item = await this.#get(`${this.#settings.keyPrefix}#${hash}`, call)
       const outcome = item && this.#judge(item, expected, call)
       if (outcome) return outcome
     }

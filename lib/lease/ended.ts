@@ -79,16 +79,23 @@ export function aggregated(error: unknown): unknown[] {
   return found
 }
 
-/** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So do `aborts`. */
-export function saysNotNow(error: unknown, aborts: readonly unknown[] = ABORTS): boolean {
+/** An error of Alonce (a lock is held, the store is away) says that the work is not done, never that it can't be. So does an abort. */
+export const saysNotNow = (error: unknown): boolean =>
+  consistsOf(error, (one) => (isAlonceError(one) ? !hasRun(one) : ABORTS.includes(Object(one).name)))
+
+/** These say more: the work may be done, by this call or by another. */
+export const leavesOpen = (error: unknown): boolean =>
+  consistsOf(error, (one) => isAlonceError(one) && (one.statusCode === 503 || one.code === 'IN_PROGRESS'))
+
+function consistsOf(error: unknown, kind: (error: unknown) => boolean): boolean {
   const { name, message, originalError } = Object(error)
-  const all = (errors: unknown[]) => errors.every((one) => saysNotNow(one, aborts))
+  const all = (errors: unknown[]) => errors.every((one) => consistsOf(one, kind))
   const errors = aggregated(error)
   if (errors.length > 0) return all(errors)
   if (error instanceof Error && 'suppressed' in error && 'error' in error) return all([error.error, error.suppressed])
   // That of p-retry is no abort: it only ends the retries.
   if (name === 'AbortError' && originalError && originalError.message === message) return all([originalError])
-  return isAlonceError(error) ? !hasRun(error) : aborts.includes(name)
+  return kind(error)
 }
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */

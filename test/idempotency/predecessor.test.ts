@@ -4,6 +4,7 @@ import { idempotentBatch } from 'alonce/batch'
 import { httpIdempotency } from 'alonce/http'
 import { memoryStore } from 'alonce/memory'
 import { aloncePlugin, idempotent } from 'alonce/middy'
+import { powertoolsReader } from 'alonce/powertools-reader'
 import type { SQSEvent } from 'aws-lambda'
 import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
@@ -132,6 +133,12 @@ test('its own error does not pass for the payment’s, and is no outage', async 
   await expect(pay('p1')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', cause })
   expect(runs).toEqual([])
   expect(events).toMatchObject([{ event: 'rejected', reason: 'predecessor', code: 'STORE_UNAVAILABLE' }])
+})
+
+test('what a reader makes of a bad payload comes out as it is: no retry would help', async () => {
+  const predecessor = powertoolsReader({ tableName: 'old', keyPrefix: 'pay', payload: (body: string) => JSON.parse(body) })
+  const pay = makeIdempotent((_body: string) => 'paid', { store: memoryStore(), operation: 'pay', key: () => 'p1', predecessor })
+  await expect(pay('{')).rejects.toThrow(SyntaxError)
 })
 
 test('something else than a reader is refused at once', () => {

@@ -387,7 +387,10 @@ describe('the reader’s options', () => {
     ['withIdempotency', []],
     ['fetchIdempotency', [new Request('http://shop/')]],
   ])('"payload" is required with the arguments of %s: no old record would be found', async (_, args) => {
-    await expect(powertoolsReader(usable).find(args, {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })
+    await expect(async () => powertoolsReader(usable).find(args, {})).rejects.toMatchObject({
+      code: 'CONFIG_INVALID',
+      option: 'payload',
+    })
   })
 
   test('a client’s "bodyUsed" makes no Request of an event', async () => {
@@ -404,7 +407,7 @@ describe('the reader’s options', () => {
 
   test('a "payload" that takes an argument is refused where there is none: no old record would be found', async () => {
     const reader = powertoolsReader({ ...usable, payload: (event?: { id: string }) => event?.id })
-    await expect(reader.find([], {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })
+    await expect(async () => reader.find([], {})).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'payload' })
   })
 
   test('a "payload" that selects nothing is told once: behind a parser, the old expression finds no old record', async () => {

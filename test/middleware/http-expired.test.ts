@@ -30,7 +30,7 @@ test('nor does the end of a lock around the call', async () => {
 test.each([
   ['in time', 0, 'retry', 402],
   ['after another attempt may have paid', 5000, 'retry', 503],
-  ['that stays held', 0, 'hold', 503],
+  ['under a hold, where a 503 would never end', 0, 'hold', 402],
 ] as const)('V6 a 402 that storeWhen does not keep, %s', async (_, ms, onCrash, status) => {
   const world = new World()
   const runtime = world.client()

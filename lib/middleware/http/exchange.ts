@@ -196,7 +196,7 @@ interface Judged {
   readonly kept: unknown
   readonly policy: ResultPolicy
   readonly isStream?: boolean
-  /** A 4xx that is another service's, and says nothing of the payment. */
+  /** A status that is another service's, and says nothing of the payment. */
   readonly isOfStep?: boolean
 }
 
@@ -212,7 +212,7 @@ async function judged<A>(
     if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
-    if (comesOfStep(status, attempt)) return { kept: answer, policy: 'hold', isOfStep: status < 500 }
+    if (comesOfStep(status, attempt)) return { kept: answer, policy: 'hold', isOfStep: status < 500 || stores(status) }
     const isFree = NOT_LET_IN.has(status) && !attempt.claim.started.crashed
     if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
     const keeping = await answers.keep(answer)

@@ -57,13 +57,18 @@ describe.each(backends)('a refusal that is returned, on $name', (backend) => {
     expect(await s.world.run(call)).toMatchObject(expected)
   })
 
-  test.each([
-    ['retry', { value: 'declined' }],
-    ['hold', UNCERTAIN],
-  ] as const)('V6 that storeWhen refuses, with onCrash "%s": %j', async (onCrash, expected) => {
+  test.each(['retry', 'hold'] as const)('one that storeWhen refuses comes out, with onCrash "%s"', async (onCrash) => {
     const s = await stage(backend)
     const pay = wrap(() => 'declined', { ...options(s.actor()), onCrash, storeWhen: () => false })
-    expect(await s.world.run(outcome(pay(PAYMENT)))).toMatchObject(expected)
+    expect(await s.world.run(pay(PAYMENT))).toBe('declined')
+  })
+
+  test('so does one of a run that is unprotected', async () => {
+    const s = await stage(backend)
+    const a = s.actor()
+    a.wire.cut()
+    const pay = wrap(() => 'declined', { ...options(a), onStoreUnavailable: 'run-unprotected' })
+    expect(await s.world.run(pay(PAYMENT))).toBe('declined')
   })
 
   test('V6 the result of reconcile is asked about too', async () => {
