@@ -13,6 +13,7 @@ import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
+import { isRefusal, mayHavePaid } from './refusal.ts'
 import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
 import {
@@ -24,8 +25,8 @@ import {
   type TransactionOutcome,
 } from './transact.ts'
 
-/** What becomes of a value: as of an error, unless it is known that it can't be stored. */
-export type ResultPolicy = ErrorPolicy | 'unstorable' | 'too-large'
+/** What becomes of a value: as of an error, unless it is known that it can't be stored, or it is a refusal that may be untrue. */
+export type ResultPolicy = ErrorPolicy | 'misleading' | 'unstorable' | 'too-large'
 
 const WHY_UNSTORED = { unstorable: 'RESULT_NOT_SERIALIZABLE', 'too-large': 'RESULT_TOO_LARGE' } as const
 
@@ -152,11 +153,17 @@ export class Attempt {
 
   async #complete(value: unknown, policy: ResultPolicy): Promise<unknown> {
     if (policy === 'retry') this.claim.lease.look()
-    if (this.claim.lease.end || policy === 'hold') this.isInDoubt = true
+    const isHeld = policy === 'hold' || policy === 'misleading'
+    if (this.claim.lease.end || isHeld) this.isInDoubt = true
     // The function has not waited for `transact`, and so has not heard that nothing was written.
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
-    const isFailure = policy === 'retry' || policy === 'hold'
-    const unstored = () => this.#unlessMisleading(value, isFailure)
+    const isFailure = policy === 'retry' || isHeld
+    const unstored = async () => {
+      // Who does not store a failure knows that a later run may pay, but not that one has.
+      const isOpen = !isFailure || this.isUncommitted || this.claim.lease.hasEndedEarly
+      if (policy === 'misleading' || (isOpen && isRefusal(this, value))) throw uncertain({ key: this.claim.call.key })
+      return value
+    }
     const transacted = await this.afterTransaction(isFailure)
     if (transacted) {
       // A failure stays one: the refusal may have rolled back more than this operation, in a transaction around the call.
@@ -177,7 +184,8 @@ export class Attempt {
       // The function's word counts: it may have caught the failure of its transaction, and says so.
       if (this.isUncommitted) {
         // An open transaction may be around the call: our error would roll its refusal back, each time.
-        const told = ending === 'unknown' && this.#isRefusal(transacted.value, false) ? value : unstored()
+        const told =
+          ending === 'unknown' && policy !== 'misleading' && isRefusal(this, transacted.value, false) ? value : unstored()
         return isFailure ? this.#sendingSteps(told) : told
       }
     }
@@ -194,17 +202,6 @@ export class Attempt {
     if (outcome === 'failed' || outcome === 'uncertain') this.unstored ??= 'unanswered'
     if (await wasReplaced(this.claim, outcome)) return successorsOutcome(this.claim)
     return this.unstored === 'unanswered' ? unstored() : value
-  }
-
-  /** For a value that the store is not seen to have. Who does not store a failure knows that a later run may pay, not that one has. */
-  async #unlessMisleading(value: unknown, isFailure: boolean): Promise<unknown> {
-    const { lease, call } = this.claim
-    if ((!isFailure || this.isUncommitted || lease.hasEndedEarly) && this.#isRefusal(value)) throw uncertain({ key: call.key })
-    return value
-  }
-
-  #isRefusal(value: unknown, inDoubt = true): unknown {
-    return askWithin(this.handle, () => askHook('isRefusal', () => this.claim.call.plan.isRefusal?.(value), inDoubt))
   }
 
   /** After a transaction in doubt another attempt may run, and must find the steps that the same outage has missed. */
@@ -305,6 +302,7 @@ export class Attempt {
   /** The function has run when this is asked: a judge that throws must not make it run again. */
   #policyFor(value: unknown): ResultPolicy {
     const { storeWhen, onFailure } = this.claim.call.plan
+    if (mayHavePaid(this) && isRefusal(this, value)) return 'misleading'
     if (!storeWhen) return 'store'
     const ask = () => askHook('storeWhen', () => answered(storeWhen(value)), onFailure === 'retry')
     return askWithin(this.handle, ask) ? 'store' : onFailure

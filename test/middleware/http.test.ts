@@ -1430,7 +1430,9 @@ test.each([
   ['stays held', { statusCode: 400 }, 400, undefined, 409],
   ['stays held though it is never stored', { status: 403 }, 403, undefined, 409],
   ['is stored if it is a refused payment', { statusCode: 402 }, 402, undefined, 402],
-  ['is stored if the handler has chosen it', { status: 404 }, 400, undefined, 400],
+  ['stays held if a catch-all has chosen it', { name: 'StripeConnectionError' }, 400, undefined, 409],
+  ['stays held if that calls it a refused payment', { name: 'StripeConnectionError' }, 402, undefined, 409],
+  ['is stored if the handler has chosen it for a refused payment', { status: 402 }, 400, undefined, 400],
   ['is stored if it is no failure', { status: 200 }, 200, undefined, 200],
   ['is stored if onError calls the error final', { status: 404 }, 404, 'store', 404],
 ] as const)('under a hold, the status after a step’s error %s: %j', async (_, error, status, onError, repeated) => {

@@ -6,7 +6,7 @@ import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
-import { uncertain } from '../../idempotency/successor.ts'
+import { mayHavePaid } from '../../idempotency/refusal.ts'
 import { refuseItem, snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
@@ -146,7 +146,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   }
   const [ran] = await Promise.allSettled([runWithin(withWriting(attempt.handle, writing), respond)])
   if (ran.status === 'rejected') return attempt.fail(ran.reason).then(() => Promise.reject(ran.reason), refuse)
-  const { answer, kept, policy, isStream, isOfStep } = ran.value
+  const { answer, kept, policy, isStream } = ran.value
   if (isStillRead(answer)) attempt.silence()
   // A transaction that the handler has not waited for must begin before the attempt ends.
   await reading?.catch(() => undefined)
@@ -160,7 +160,6 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   // Another value is a newer attempt's: what every other caller gets.
   if (outcome !== kept) return answers.replay(outcome)
   if (isStream) throw streaming()
-  if (isOfStep) return refuse(uncertain({ key: attempt.handle.key }))
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
@@ -185,19 +184,14 @@ const NOT_LET_IN: ReadonlySet<number> = new Set([401, 403, 407, 429])
 
 const DECLINED = 402
 
-/** Frameworks answer with the status of an error that nobody has caught: a ledger's 404 would be final, after the charge. */
-function comesOfStep(status: number, { checkpoints }: Attempt): boolean {
-  const hasStatus = (error: unknown) =>
-    readable(() => [Object(error).status, Object(error).statusCode].map(Number).includes(status))
-  return status >= 400 && status !== DECLINED && [...checkpoints.unknown.values()].some(hasStatus)
-}
+/** No other status tells a provider's definite "no" from a ledger's 404 after the charge. */
+const isDecline = (error: unknown): unknown =>
+  readable(() => [Object(error).status, Object(error).statusCode].map(Number).includes(DECLINED))
 
 interface Judged {
   readonly kept: unknown
   readonly policy: ResultPolicy
   readonly isStream?: boolean
-  /** A status that is another service's, and says nothing of the payment. */
-  readonly isOfStep?: boolean
 }
 
 /** The handler has run: whatever is wrong with its answer, a body that breaks off too, does not make it run again. */
@@ -212,7 +206,8 @@ async function judged<A>(
     if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
-    if (comesOfStep(status, attempt)) return { kept: answer, policy: 'hold', isOfStep: status < 500 || stores(status) }
+    const isNo = status >= 400 && (status < 500 || stores(status))
+    if (isNo && mayHavePaid(attempt, isDecline)) return { kept: answer, policy: 'misleading' }
     const isFree = NOT_LET_IN.has(status) && !attempt.claim.started.crashed
     if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
     const keeping = await answers.keep(answer)

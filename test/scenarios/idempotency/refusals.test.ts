@@ -1,3 +1,4 @@
+import { currentOperation } from 'alonce'
 import { describe, expect, test, vi } from 'vitest'
 import { backends } from '../../support/backends.ts'
 import { entrances, type Options } from './entrances.ts'
@@ -69,6 +70,19 @@ describe.each(backends)('a refusal that is returned, on $name', (backend) => {
     a.wire.cut()
     const pay = wrap(() => 'declined', { ...options(a), onStoreUnavailable: 'run-unprotected' })
     expect(await s.world.run(pay(PAYMENT))).toBe('declined')
+  })
+
+  test.each([
+    ['is held', undefined, [UNCERTAIN, { error: { code: 'IN_PROGRESS' } }]],
+    ['is final', 'store', [{ value: 'declined' }, { value: 'declined' }]],
+  ] as const)('V6 under a hold, after a step whose error %s, so is the refusal', async (_, onError, expected) => {
+    const s = await stage(backend)
+    const catchAll = () =>
+      currentOperation()
+        .checkpoint('charge', () => Promise.reject(new Error('socket hang up')))
+        .catch(() => 'declined')
+    const pay = () => s.world.run(outcome(wrap(catchAll, { ...options(s.actor()), onCrash: 'hold', onError })(PAYMENT)))
+    expect([await pay(), await pay()]).toMatchObject(expected)
   })
 
   test('V6 the result of reconcile is asked about too', async () => {
