@@ -62,8 +62,6 @@ export class AlonceError extends Error {
   override readonly name: string
   readonly code: ErrorCode
   readonly statusCode: number
-  /** The same. Without it, some versions of h3 would take that of the `cause`. */
-  readonly status: number
   /** Whether the message may be shown to a client: only when the client can act on it. */
   readonly expose: boolean
   readonly headers: { readonly [name: string]: string }
@@ -79,7 +77,6 @@ export class AlonceError extends Error {
     this.name = nameOf(code)
     this.code = code
     this.statusCode = STATUS[code]
-    this.status = this.statusCode
     this.expose = this.statusCode < 500
     this.retryAfterMs = details.retryAfterMs
     this.headers = retryAfter(details.retryAfterMs)

@@ -94,6 +94,7 @@ export class Attempt {
   async transact<R>(items: readonly TransactItem[], result: R): Promise<R> {
     const { lease } = this.claim
     if (this.#ended || lease.isClosed || this.#transaction !== undefined) throw lease.endedError()
+    this.#refuseIfMisleading(result)
     return this.#completedBy(completeInTransaction(this.claim, snapshotOf(items), result), result)
   }
 
@@ -101,9 +102,15 @@ export class Attempt {
   async completeWithin<R>(transaction: object, result: R, kept?: Promise<unknown>): Promise<R> {
     // Its function has given up, and the connection may be another's by now.
     if (this.#ended) throw this.claim.lease.endedError()
+    this.#refuseIfMisleading(result)
     // In a box: a query of an ORM would run if anybody waited for it.
     const boxed = kept?.then((value) => ({ value })) ?? Promise.resolve({ value: result })
     return this.#completedBy(completeWithin(this.claim, transaction, boxed), result)
+  }
+
+  /** A transaction would make it final, and lift the hold. */
+  #refuseIfMisleading(result: unknown): void {
+    if (mayHavePaid(this) && isRefusal(this, result)) throw uncertain({ key: this.claim.call.key })
   }
 
   async #completedBy<R>(transaction: Promise<TransactionOutcome>, result: R): Promise<R> {

@@ -1,3 +1,4 @@
+import { readable } from '../check.ts'
 import { askHook } from '../events.ts'
 import type { Checkpoints } from './checkpoints.ts'
 import type { Claim } from './claim.ts'
@@ -11,11 +12,29 @@ interface Refusing {
 }
 
 /** Whether it tells its caller that nothing was done. `otherwise` counts if the user's function fails. */
-export const isRefusal = ({ claim, handle }: Refusing, value: unknown, otherwise = true): boolean =>
-  !!askWithin(handle, () => askHook('isRefusal', () => claim.call.plan.isRefusal?.(value), otherwise))
+export function isRefusal({ claim, handle }: Refusing, value: unknown, otherwise = true): boolean {
+  // Not as a method: one that has lost its own object must fail.
+  const { isRefusal: ask } = claim.call.plan
+  return !!askWithin(handle, () => askHook('isRefusal', () => ask?.(value), otherwise))
+}
 
-/** Under a hold: whether the function or a step was cut off, and may have paid. A catch-all makes a refusal of that too. */
-export function mayHavePaid(attempt: Refusing, isDecline?: (error: unknown) => unknown): boolean {
+/** No other status tells a provider's definite "no" from a ledger's 404 after the charge. */
+const DECLINED = 402
+
+export const statusesOf = (error: unknown): number[] =>
+  readable(() => [Object(error).status, Object(error).statusCode].map(Number)) ?? []
+
+/**
+ * Under a hold: whether the function or a step was cut off, and may have paid. A catch-all makes a refusal of that too. A later step
+ * shows that the function has dealt with an error, as by a refund; unless it answers with that error's `status`, as frameworks do.
+ */
+export function mayHavePaid(attempt: Refusing, status?: number): boolean {
   const { call, lease } = attempt.claim
-  return call.plan.hold && (lease.hasEndedEarly || attempt.checkpoints.unknown.values().some((error) => !isDecline?.(error)))
+  if (!call.plan.hold) return false
+  const { unknown, dealtWith, isAtWork } = attempt.checkpoints
+  const isOpen = ([name, error]: [string, unknown]): boolean => {
+    const own = statusesOf(error)
+    return !own.includes(DECLINED) && (!dealtWith.has(name) || own.includes(status ?? 0))
+  }
+  return lease.hasEndedEarly || isAtWork || unknown.entries().some(isOpen)
 }

@@ -39,7 +39,9 @@ async function readRecord(claim: Claim): Promise<OnceRecord | undefined> {
   return record?.kind === 'once' && !differs(record, call) ? record : undefined
 }
 
+/** With a `status` of its own: some versions of h3 would take that of the cause. */
 export const uncertain = (
   details: ConstructorParameters<typeof AlonceError>[2],
   why = 'Another attempt, or a transaction of this one, may have succeeded.',
-): AlonceError => new AlonceError('OUTCOME_UNCERTAIN', `${why} Call again under the same key.`, details)
+): AlonceError =>
+  Object.assign(new AlonceError('OUTCOME_UNCERTAIN', `${why} Call again under the same key.`, details), { status: 503 })

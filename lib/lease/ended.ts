@@ -88,20 +88,23 @@ export const leavesOpen = (error: unknown): boolean =>
   consistsOf(error, (one) => isAlonceError(one) && (one.statusCode === 503 || one.code === 'IN_PROGRESS'))
 
 function consistsOf(error: unknown, kind: (error: unknown) => boolean): boolean {
-  const { name, message, originalError } = Object(error)
   const all = (errors: unknown[]) => errors.every((one) => consistsOf(one, kind))
   const errors = aggregated(error)
   if (errors.length > 0) return all(errors)
   if (error instanceof Error && 'suppressed' in error && 'error' in error) return all([error.error, error.suppressed])
-  // That of p-retry is no abort: it only ends the retries.
-  if (name === 'AbortError' && originalError && originalError.message === message) return all([originalError])
-  return kind(error)
+  return kind(unwrapped(error))
+}
+
+/** The `AbortError` of p-retry is no abort: it only ends the retries. */
+function unwrapped(error: unknown): unknown {
+  const { name, message, originalError } = Object(error)
+  return name === 'AbortError' && originalError && originalError.message === message ? originalError : error
 }
 
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */
 export function comesOfAbort(thrown: unknown): boolean {
   const found = new Set([thrown])
-  for (const error of found) {
+  for (const error of found.values().map(unwrapped)) {
     const { name, type, reason, cause, errors, suppressed, error: disposal, jse_cause: ofVError } = Object(error)
     // node-fetch takes the name from its class, which a minifier renames.
     if (ABORTS.includes(name) || name === 'TimeoutError' || type === 'aborted') return true

@@ -130,7 +130,7 @@ test('its own error does not pass for the payment’s, and is no outage', async 
   using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
   const cause = new Error('connect ECONNREFUSED')
   const { pay, runs, events } = scene(() => Promise.reject(cause), { onStoreUnavailable: 'run-unprotected' })
-  await expect(pay('p1')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', status: 503, cause })
+  await expect(pay('p1')).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', cause })
   expect(runs).toEqual([])
   expect(events).toMatchObject([{ event: 'rejected', reason: 'predecessor', code: 'STORE_UNAVAILABLE' }])
 })

@@ -1444,6 +1444,57 @@ test.each([
   expect([(await pay(post())).status, (await pay(post())).status]).toEqual([repeated === 409 ? 503 : status, repeated])
 })
 
+test.each([
+  ['a catch-all’s 400', {}, { status: 400 }, 503],
+  ['a ledger’s 404', { statusCode: 404 }, undefined, 503],
+  ['a decline', { statusCode: 402 }, undefined, 'thrown'],
+  ['an error without a status', {}, undefined, 'thrown'],
+])('V6 under a hold, %s is thrown after a step’s error', async (_, ofStep, instead, expected) => {
+  using _warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const app = () =>
+    currentOperation()
+      .checkpoint('charge', () => Promise.reject<Response>(ofStep))
+      .catch((error) => Promise.reject(instead ?? error))
+  const pay = fetchIdempotency(app, { ...options(), onCrash: 'hold', onEvent: () => undefined })
+  expect(
+    await pay(post()).then(
+      ({ status }) => status,
+      () => 'thrown',
+    ),
+  ).toBe(expected)
+})
+
+test.each([
+  [404, 503],
+  [422, 422],
+])('under a hold, a %i after a step’s 404 and a further step is answered as %i', async (status, expected) => {
+  const app = async () => {
+    const { checkpoint } = currentOperation()
+    await checkpoint('book', () => Promise.reject({ status: 404 })).catch(() => checkpoint('refund', () => 'refunded'))
+    return new Response(null, { status })
+  }
+  const pay = fetchIdempotency(app, { ...options(), onCrash: 'hold', onEvent: () => undefined })
+  expect((await pay(post())).status).toBe(expected)
+})
+
+test('V6 under a hold, a 400 that is thrown beside a charge under way becomes 503', async () => {
+  using _warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const world = new World()
+  const runtime = world.client()
+  const app = () => {
+    void currentOperation().checkpoint('charge', () => sleep(runtime.timer, 10))
+    return Promise.reject({ status: 400 })
+  }
+  const pay = fetchIdempotency(app, { ...options(), store: memoryStore({ runtime }), onCrash: 'hold', onEvent: () => undefined })
+  expect((await world.run(pay(post()))).status).toBe(503)
+})
+
+test('what is no Request, as Hono’s context, is refused', async () => {
+  const pay = fetchIdempotency(() => new Response(), options())
+  for (const given of [{ req: {} }, { method: 'POST', url: 'http://shop/' }])
+    await expect(pay(given as never)).rejects.toMatchObject({ code: 'CONFIG_INVALID', option: 'request' })
+})
+
 test.each(['encoded', 'uploaded'])('operation.signal does not abort at a deadline while the response is %s', async (slow) => {
   const [world, undo] = [new World(), vi.fn()]
   const runtime = world.client()

@@ -1,12 +1,14 @@
 import { readable } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
+import { callHook } from '../../events.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
 import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
-import { mayHavePaid } from '../../idempotency/refusal.ts'
+import { mayHavePaid, statusesOf } from '../../idempotency/refusal.ts'
+import { uncertain } from '../../idempotency/successor.ts'
 import { refuseItem, snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
@@ -145,7 +147,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
     return { answer, ...(await judged<A>(answer, attempt, { answers, settings })) }
   }
   const [ran] = await Promise.allSettled([runWithin(withWriting(attempt.handle, writing), respond)])
-  if (ran.status === 'rejected') return attempt.fail(ran.reason).then(() => Promise.reject(ran.reason), refuse)
+  if (ran.status === 'rejected') return failed(attempt, ran.reason).then(() => Promise.reject(ran.reason), refuse)
   const { answer, kept, policy, isStream } = ran.value
   if (isStillRead(answer)) attempt.silence()
   // A transaction that the handler has not waited for must begin before the attempt ends.
@@ -182,11 +184,18 @@ type Writing = Pick<Operation, 'transact' | 'complete'>
 /** Whoever is turned away at the door must not be able to block a free key, nor to free a held one. */
 const NOT_LET_IN: ReadonlySet<number> = new Set([401, 403, 407, 429])
 
-const DECLINED = 402
+const is4xx = (status: number): boolean => status >= 400 && status < 500
 
-/** No other status tells a provider's definite "no" from a ledger's 404 after the charge. */
-const isDecline = (error: unknown): unknown =>
-  readable(() => [Object(error).status, Object(error).statusCode].map(Number).includes(DECLINED))
+/** As `Attempt.fail`. And no framework around us may answer a payment in doubt with the error's 4xx. */
+async function failed(attempt: Attempt, cause: unknown): Promise<void> {
+  const status = statusesOf(cause).find(is4xx)
+  // Before the steps under way are waited for: the handler has not seen what they do.
+  const misleads = status && mayHavePaid(attempt, status)
+  await attempt.fail(cause)
+  if (!misleads) return
+  callHook('an operation whose outcome is uncertain', () => Promise.reject(cause))
+  throw uncertain({ key: attempt.handle.key, cause })
+}
 
 interface Judged {
   readonly kept: unknown
@@ -206,8 +215,8 @@ async function judged<A>(
     if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
-    const isNo = status >= 400 && (status < 500 || stores(status))
-    if (isNo && mayHavePaid(attempt, isDecline)) return { kept: answer, policy: 'misleading' }
+    const isNo = is4xx(status) || (status >= 500 && stores(status))
+    if (isNo && mayHavePaid(attempt, status)) return { kept: answer, policy: 'misleading' }
     const isFree = NOT_LET_IN.has(status) && !attempt.claim.started.crashed
     if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
     const keeping = await answers.keep(answer)

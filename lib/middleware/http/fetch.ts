@@ -35,7 +35,7 @@ export function fetchIdempotency<A extends unknown[]>(
   let hasWarned = false
   async function idempotent(this: unknown, request: Request, ...rest: A): Promise<Response> {
     const run = async (): Promise<Response> => Reflect.apply(handler, this, [request, ...rest])
-    if (!settings.methods.has(request.method.toUpperCase())) return run()
+    if (!settings.methods.has(methodOf(request))) return run()
     refuseDurable([request, ...rest])
     const context = readable(() => findContext(rest))
     const around = leasesAround(context)
@@ -69,6 +69,11 @@ export function fetchIdempotency<A extends unknown[]>(
   }
   // Some hosts pass no more arguments than a handler has parameters.
   return Object.defineProperty(idempotent, 'length', { value: Math.max(1, arityOf(handler)) })
+}
+
+function methodOf(request: Request): string {
+  if (typeof request?.method === 'string' && 'headers' in request) return request.method.toUpperCase()
+  throw new AlonceError('CONFIG_INVALID', 'fetchIdempotency takes a Request. In Hono that is c.req.raw.', { option: 'request' })
 }
 
 const MAX_CAUSES = 20
