@@ -13,7 +13,7 @@ import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
-import { isRefusal, mayHavePaid } from './refusal.ts'
+import { isRefusal, mayHavePaid, misleading } from './refusal.ts'
 import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
 import {
@@ -110,7 +110,7 @@ export class Attempt {
 
   /** A transaction would make it final, and lift the hold. */
   #refuseIfMisleading(result: unknown): void {
-    if (mayHavePaid(this) && isRefusal(this, result)) throw uncertain({ key: this.claim.call.key })
+    if (mayHavePaid(this) && isRefusal(this, result)) throw misleading({ key: this.claim.call.key })
   }
 
   async #completedBy<R>(transaction: Promise<TransactionOutcome>, result: R): Promise<R> {
@@ -166,9 +166,10 @@ export class Attempt {
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const isFailure = policy === 'retry' || isHeld
     const unstored = async () => {
+      if (policy === 'misleading') throw misleading({ key: this.claim.call.key })
       // Who does not store a failure knows that a later run may pay, but not that one has.
       const isOpen = !isFailure || this.isUncommitted || this.claim.lease.hasEndedEarly
-      if (policy === 'misleading' || (isOpen && isRefusal(this, value))) throw uncertain({ key: this.claim.call.key })
+      if (isOpen && isRefusal(this, value)) throw uncertain({ key: this.claim.call.key })
       return value
     }
     const transacted = await this.afterTransaction(isFailure)

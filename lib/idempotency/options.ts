@@ -87,16 +87,16 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /**
    * Whether a result tells its caller that nothing was done, as a decline does: `(result) => result.status === 'declined'`. That is true
    * only once the store has it, or another attempt may pay. So the call rejects with `OUTCOME_UNCERTAIN` if it is not stored. Under a
-   * hold it is not stored after a step whose error is held, nor after the lease. Only in such cases is this asked.
-   * If it throws, that counts as yes. Default: every result comes out, stored or not.
+   * hold it is not stored after a step whose error is held, nor after the lease. Only in such cases is this asked, and never about an
+   * error. If it throws, that counts as yes. Let `storeWhen` keep what this names. Default: every result comes out, stored or not.
    */
   readonly isRefusal?: ((result: R) => boolean) | undefined
   /**
    * What an error of the function means. `retry`: the record is given back, the next call runs. `store`: the error is final and thrown
    * again, with its name, message, `code`, `statusCode`, `expose` and `headers`; it does not apply to aborts (`AbortError`) and
-   * errors of Alonce; a function's `store` does, but for `IN_PROGRESS` and those with the status 503. `hold`: nobody knows what it has
-   * done, so `onCrash` decides; without `onCrash` a function's `hold` stores any error. Default: `retry`, and
-   * with `onCrash: 'hold'` or `reconcile` it is `hold`.
+   * errors of Alonce; a function's `store` does, but for `IN_PROGRESS`, `STORE_…` and those with the status 503. `hold`: nobody knows
+   * what it has done, so `onCrash` decides; without `onCrash` a function's `hold` stores any error. Default: `retry`, and with
+   * `onCrash: 'hold'` or `reconcile` it is `hold`.
    */
   readonly onError?: ErrorPolicy | ((error: unknown) => ErrorPolicy) | undefined
   /**

@@ -1,8 +1,10 @@
 import { readable } from '../check.ts'
-import { askHook } from '../events.ts'
+import type { AlonceError, ErrorDetails } from '../errors.ts'
+import { askHook, emitWarning } from '../events.ts'
 import type { Checkpoints } from './checkpoints.ts'
 import type { Claim } from './claim.ts'
 import { askWithin, type Operation } from './operation.ts'
+import { uncertain } from './successor.ts'
 
 /** What these need of an attempt. */
 interface Refusing {
@@ -37,4 +39,14 @@ export function mayHavePaid(attempt: Refusing, status?: number): boolean {
     return !own.includes(DECLINED) && (!dealtWith.has(name) || own.includes(status ?? 0))
   }
   return lease.hasEndedEarly || isAtWork || unknown.entries().some(isOpen)
+}
+
+let hasWarned = false
+
+/** In place of such a refusal. One that is true would meet this in every attempt, and behind HTTP nobody sees the error. */
+export function misleading(details: ErrorDetails): AlonceError {
+  if (!hasWarned)
+    emitWarning('alonce: a refusal stays held: a step or the lease was cut off. Catch a definite error within its step')
+  hasWarned = true
+  return uncertain(details)
 }

@@ -85,7 +85,7 @@ export const saysNotNow = (error: unknown): boolean =>
 
 /** These say more: the work may be done, by this call or by another. */
 export const leavesOpen = (error: unknown): boolean =>
-  consistsOf(error, (one) => isAlonceError(one) && (one.statusCode === 503 || one.code === 'IN_PROGRESS'))
+  consistsOf(error, (one) => isAlonceError(one) && (one.statusCode === 503 || /^(IN_PROGRESS|STORE_)/.test(one.code)))
 
 function consistsOf(error: unknown, kind: (error: unknown) => boolean): boolean {
   const all = (errors: unknown[]) => errors.every((one) => consistsOf(one, kind))

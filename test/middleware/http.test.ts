@@ -1565,18 +1565,21 @@ test('a refusal that is too large to store comes out as it is: each retry would 
   expect((await pay(post())).status).toBe(422)
 })
 
-test('V6 a 402 that reconcile finds is a 503 while the store does not take it: the next one may say "retry"', async () => {
-  const world = new World()
-  const runtime = world.client()
-  const store = faultyStore(memoryStore({ runtime }))
-  const reconcile = () => {
-    store.wire.cut()
-    return { result: new Response(null, { status: 402 }) }
-  }
-  const settings = { ...options(), store, leaseMs: 1000, onCrash: { reconcile }, onEvent: () => undefined }
-  const pay = fetchIdempotency(() => new Response(null, { status: 502 }), settings)
-  await world.run(pay(post()))
-  await world.advance(5000)
-  const answer = await world.run(pay(post()))
-  expect([answer.status, await answer.json()]).toMatchObject([503, { code: 'OUTCOME_UNCERTAIN' }])
-})
+test.each([402, 403])(
+  'V6 a %i that reconcile finds is a 503 while it is not stored: the next may say "retry"',
+  async (status) => {
+    const world = new World()
+    const runtime = world.client()
+    const store = faultyStore(memoryStore({ runtime }))
+    const reconcile = () => {
+      store.wire.cut()
+      return { result: new Response(null, { status }) }
+    }
+    const settings = { ...options(), store, leaseMs: 1000, onCrash: { reconcile }, onEvent: () => undefined }
+    const pay = fetchIdempotency(() => new Response(null, { status: 502 }), settings)
+    await world.run(pay(post()))
+    await world.advance(5000)
+    const answer = await world.run(pay(post()))
+    expect([answer.status, await answer.json()]).toMatchObject([503, { code: 'OUTCOME_UNCERTAIN' }])
+  },
+)

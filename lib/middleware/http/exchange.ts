@@ -7,13 +7,12 @@ import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
-import { mayHavePaid, statusesOf } from '../../idempotency/refusal.ts'
-import { uncertain } from '../../idempotency/successor.ts'
+import { mayHavePaid, misleading, statusesOf } from '../../idempotency/refusal.ts'
 import { refuseItem, snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
 import { escapePart } from '../../records/key.ts'
-import { type HttpSettings, isFinalStatus, planFor } from './options.ts'
+import { type HttpSettings, planFor } from './options.ts'
 import { badKey, type Problem, problemOf } from './problem.ts'
 import type { Asked } from './request.ts'
 
@@ -62,7 +61,7 @@ export async function exchange<A>(
   }
   let begun: CallDecision
   try {
-    const own = { ...planFor(settings, asked), isRefusal: (kept: unknown) => isRefusal(kept, answers, settings) }
+    const own = { ...planFor(settings, asked), isRefusal: (kept: unknown) => saysNo(statusOfKept(kept, answers), settings) }
     begun = await beginOperation(finding(own, answers), { args: [asked.original], context, around })
   } catch (error) {
     return refuse(error)
@@ -166,11 +165,15 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
 
-/** Whether its client takes it for a final "no". `kept` is the answer itself, if nothing was kept of that. */
-function isRefusal<A>(kept: unknown, answers: Answers<A>, { stores }: HttpSettings): boolean {
-  const status = Number(readable(() => Object(kept).statusCode ?? answers.status(kept as A)))
-  return status >= 400 && status <= 599 && (isFinalStatus(status) || stores(status))
-}
+const is4xx = (status: number): boolean => status >= 400 && status < 500
+
+/** Whether a client takes it to say that nothing was done. */
+const saysNo = (status: number, { stores }: HttpSettings): boolean =>
+  is4xx(status) || (status >= 500 && status <= 599 && stores(status))
+
+/** `kept` is the answer itself, if nothing was kept of that. */
+const statusOfKept = <A>(kept: unknown, answers: Answers<A>): number =>
+  Number(readable(() => Object(kept).statusCode ?? answers.status(kept as A)))
 
 /** The same handle, its getters unread: the signal is made when somebody asks for it. */
 const withWriting = (handle: Operation, writing: Writing): Operation =>
@@ -184,8 +187,6 @@ type Writing = Pick<Operation, 'transact' | 'complete'>
 /** Whoever is turned away at the door must not be able to block a free key, nor to free a held one. */
 const NOT_LET_IN: ReadonlySet<number> = new Set([401, 403, 407, 429])
 
-const is4xx = (status: number): boolean => status >= 400 && status < 500
-
 /** As `Attempt.fail`. And no framework around us may answer a payment in doubt with the error's 4xx. */
 async function failed(attempt: Attempt, cause: unknown): Promise<void> {
   const status = statusesOf(cause).find(is4xx)
@@ -194,7 +195,7 @@ async function failed(attempt: Attempt, cause: unknown): Promise<void> {
   await attempt.fail(cause)
   if (!misleads) return
   callHook('an operation whose outcome is uncertain', () => Promise.reject(cause))
-  throw uncertain({ key: attempt.handle.key, cause })
+  throw misleading({ key: attempt.handle.key, cause })
 }
 
 interface Judged {
@@ -215,8 +216,7 @@ async function judged<A>(
     if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
-    const isNo = is4xx(status) || (status >= 500 && stores(status))
-    if (isNo && mayHavePaid(attempt, status)) return { kept: answer, policy: 'misleading' }
+    if (saysNo(status, settings) && mayHavePaid(attempt, status)) return { kept: answer, policy: 'misleading' }
     const isFree = NOT_LET_IN.has(status) && !attempt.claim.started.crashed
     if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
     const keeping = await answers.keep(answer)

@@ -399,6 +399,7 @@ describe.each(backends)('results on $name', (backend) => {
   test.each([
     ['a lock that is held', new AlonceError('LOCK_HELD', 'The account is busy.'), [2, 1]],
     ['a store that is away', new AggregateError([new AlonceError('STORE_UNAVAILABLE', 'Try again.')]), [2, 2]],
+    ['credentials that have expired', new AlonceError('STORE_DENIED', 'No.'), [2, 2]],
     ['another payload', new AlonceError('FINGERPRINT_MISMATCH', 'It may have run.'), [2, 1]],
     ['an inner operation that runs', new AlonceError('IN_PROGRESS', 'Try again.'), [2, 2]],
     ['an abort', AbortSignal.abort().reason, [2, 1]],
