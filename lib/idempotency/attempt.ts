@@ -13,7 +13,7 @@ import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
-import { isRefusal, mayHavePaid, misleading } from './refusal.ts'
+import { isRefusal, warnIfUnfounded } from './refusal.ts'
 import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
 import {
@@ -94,7 +94,6 @@ export class Attempt {
   async transact<R>(items: readonly TransactItem[], result: R): Promise<R> {
     const { lease } = this.claim
     if (this.#ended || lease.isClosed || this.#transaction !== undefined) throw lease.endedError()
-    this.#refuseIfMisleading(result)
     return this.#completedBy(completeInTransaction(this.claim, snapshotOf(items), result), result)
   }
 
@@ -102,15 +101,9 @@ export class Attempt {
   async completeWithin<R>(transaction: object, result: R, kept?: Promise<unknown>): Promise<R> {
     // Its function has given up, and the connection may be another's by now.
     if (this.#ended) throw this.claim.lease.endedError()
-    this.#refuseIfMisleading(result)
     // In a box: a query of an ORM would run if anybody waited for it.
     const boxed = kept?.then((value) => ({ value })) ?? Promise.resolve({ value: result })
     return this.#completedBy(completeWithin(this.claim, transaction, boxed), result)
-  }
-
-  /** A transaction would make it final, and lift the hold. */
-  #refuseIfMisleading(result: unknown): void {
-    if (mayHavePaid(this) && isRefusal(this, result)) throw misleading({ key: this.claim.call.key })
   }
 
   async #completedBy<R>(transaction: Promise<TransactionOutcome>, result: R): Promise<R> {
@@ -166,10 +159,9 @@ export class Attempt {
     if (this.claim.call.plan.store.transactions) await this.#transaction?.catch((error) => this.#refuse(error))
     const isFailure = policy === 'retry' || isHeld
     const unstored = async () => {
-      if (policy === 'misleading') throw misleading({ key: this.claim.call.key })
       // Who does not store a failure knows that a later run may pay, but not that one has.
       const isOpen = !isFailure || this.isUncommitted || this.claim.lease.hasEndedEarly
-      if (isOpen && isRefusal(this, value)) throw uncertain({ key: this.claim.call.key })
+      if (policy === 'misleading' || (isOpen && isRefusal(this, value))) throw uncertain({ key: this.claim.call.key })
       return value
     }
     const transacted = await this.afterTransaction(isFailure)
@@ -201,6 +193,7 @@ export class Attempt {
       await this.#abandon()
       return unstored()
     }
+    warnIfUnfounded(this, value)
     // Otherwise it may yet end as a failure, which waits for its steps.
     if (this.claim.call.plan.onUnstorable === 'hold') this.#checkpoints?.callOff()
     const result = policy === 'unstorable' || policy === 'too-large' ? WHY_UNSTORED[policy] : await this.#encoded(value)
@@ -310,7 +303,6 @@ export class Attempt {
   /** The function has run when this is asked: a judge that throws must not make it run again. */
   #policyFor(value: unknown): ResultPolicy {
     const { storeWhen, onFailure } = this.claim.call.plan
-    if (mayHavePaid(this) && isRefusal(this, value)) return 'misleading'
     if (!storeWhen) return 'store'
     const ask = () => askHook('storeWhen', () => answered(storeWhen(value)), onFailure === 'retry')
     return askWithin(this.handle, ask) ? 'store' : onFailure

@@ -29,8 +29,6 @@ export class Checkpoints {
   readonly failedForGood: Set<string> = new Set()
   /** Under a hold: the errors of the steps of which nobody knows what they have done. The function may throw another. */
   readonly unknown: Map<string, unknown> = new Map()
-  /** Those of them after whose failure another step has begun, and has succeeded. */
-  readonly dealtWith: Set<string> = new Set()
   readonly #claim: Claim
   readonly #judge: Claim['policyFor']
   /** What is stored, by earlier attempts or by this one. */
@@ -89,7 +87,7 @@ export class Checkpoints {
     const value = own && (await own)
     // Made anew, as for a later attempt: what the code has done to the first value is not in it.
     const text = this.#stored.get(name) ?? (own && this.#encoded.get(name))
-    if (text !== undefined) return (await this.#recall(name, text)) as Awaited<T>
+    if (text !== undefined) return (await this.#decode(name, text)) as Awaited<T>
     if (own !== undefined) return value as Awaited<T>
     // A step that is under way comes to its end, with those within it.
     const isWithin = outer.some((step) => step.startsWith(owner))
@@ -174,7 +172,6 @@ export class Checkpoints {
   }
 
   async #run<T>(name: string, fn: () => T, onRun: () => unknown): Promise<Awaited<T>> {
-    const failed = [...this.unknown.keys()]
     const value = await resultOf(fn).catch(async (error) => {
       if (this.#claim.call.plan.hold) {
         const policy = this.#judge(error)
@@ -184,7 +181,6 @@ export class Checkpoints {
       throw error
     })
     onRun()
-    for (const earlier of failed) this.dealtWith.add(earlier)
     this.failedForGood.delete(name)
     const kept = await this.#save(name, value)
     // The store answers again. An event has told of them, and the next step tries once more.
@@ -320,14 +316,6 @@ export class Checkpoints {
     if (reply.outcome === 'lost' || reply.outcome === 'uncertain')
       throw lease.isClosed ? lease.endedError() : lease.lose(reply.outcome)
     return reply.outcome === 'exists' ? reply.value : text
-  }
-
-  /** A step that has run, and whose value is lost, may have paid. */
-  #recall(name: string, text: string): Promise<unknown> {
-    return this.#decode(name, text).catch((error) => {
-      if (this.#claim.call.plan.hold) this.unknown.set(name, error)
-      throw error
-    })
   }
 
   async #decode(name: string, text: string): Promise<unknown> {

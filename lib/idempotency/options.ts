@@ -86,9 +86,9 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   readonly storeWhen?: ((result: R) => boolean) | undefined
   /**
    * Whether a result tells its caller that nothing was done, as a decline does: `(result) => result.status === 'declined'`. That is true
-   * only once the store has it, or another attempt may pay. So the call rejects with `OUTCOME_UNCERTAIN` if it is not stored. Under a
-   * hold it is not stored after a step whose error is held, nor after the lease. Only in such cases is this asked, and never about an
-   * error. If it throws, that counts as yes. Let `storeWhen` keep what this names. Default: every result comes out, stored or not.
+   * only once the store has it, or another attempt may pay. So the call rejects with `OUTCOME_UNCERTAIN` if it is not stored. This is asked
+   * only in doubt, and never about an error. If it throws, that counts as yes. Let `storeWhen` keep what this names. Default: every result
+   * comes out, stored or not.
    */
   readonly isRefusal?: ((result: R) => boolean) | undefined
   /**

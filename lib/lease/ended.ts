@@ -104,7 +104,7 @@ function unwrapped(error: unknown): unknown {
 /** Whether somebody has stopped waiting, so that the error says nothing of the work. Clients wrap aborts in errors of their own. */
 export function comesOfAbort(thrown: unknown): boolean {
   const found = new Set([thrown])
-  for (const error of found.values().map(unwrapped)) {
+  for (const error of found) {
     const { name, type, reason, cause, errors, suppressed, error: disposal, jse_cause: ofVError } = Object(error)
     // node-fetch takes the name from its class, which a minifier renames.
     if (ABORTS.includes(name) || name === 'TimeoutError' || type === 'aborted') return true

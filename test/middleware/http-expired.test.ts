@@ -39,15 +39,3 @@ test.each([
   const pay = fetchIdempotency(refuse, { ...OPTIONS, ...own, storeWhen: (given) => given < 400 })
   expect((await world.run(pay(request()))).status).toBe(status)
 })
-
-test.each([
-  ['retry', [402, 402]],
-  ['hold', [503, 409]],
-] as const)('V6 a 402 after the deadline, which may have cut the charge off, with onCrash "%s"', async (onCrash, statuses) => {
-  const world = new World()
-  const runtime = world.client()
-  const refuse = () => sleep(runtime.timer, 1500).then(() => new Response(null, { status: 402 }))
-  const own = { store: memoryStore({ runtime }), onCrash, timeoutMs: 1000, onEvent: () => undefined }
-  const pay = () => world.run(fetchIdempotency(refuse, { ...OPTIONS, ...own })(request()))
-  expect([(await pay()).status, (await pay()).status]).toEqual(statuses)
-})

@@ -1430,9 +1430,7 @@ test.each([
   ['stays held', { statusCode: 400 }, 400, undefined, 409],
   ['stays held though it is never stored', { status: 403 }, 403, undefined, 409],
   ['is stored if it is a refused payment', { statusCode: 402 }, 402, undefined, 402],
-  ['stays held if a catch-all has chosen it', { name: 'StripeConnectionError' }, 400, undefined, 409],
-  ['stays held if that calls it a refused payment', { name: 'StripeConnectionError' }, 402, undefined, 409],
-  ['is stored if the handler has chosen it for a refused payment', { status: 402 }, 400, undefined, 400],
+  ['is stored if the handler has chosen it', { status: 404 }, 400, undefined, 400],
   ['is stored if it is no failure', { status: 200 }, 200, undefined, 200],
   ['is stored if onError calls the error final', { status: 404 }, 404, 'store', 404],
 ] as const)('under a hold, the status after a step’s error %s: %j', async (_, error, status, onError, repeated) => {
@@ -1445,7 +1443,7 @@ test.each([
 })
 
 test.each([
-  ['a catch-all’s 400', {}, { status: 400 }, 503],
+  ['the handler’s own 400', {}, { status: 400 }, 'thrown'],
   ['a ledger’s 404', { statusCode: 404 }, undefined, 503],
   ['a decline', { statusCode: 402 }, undefined, 'thrown'],
   ['an error without a status', {}, undefined, 'thrown'],
@@ -1475,18 +1473,6 @@ test.each([
   }
   const pay = fetchIdempotency(app, { ...options(), onCrash: 'hold', onEvent: () => undefined })
   expect((await pay(post())).status).toBe(expected)
-})
-
-test('V6 under a hold, a 400 that is thrown beside a charge under way becomes 503', async () => {
-  using _warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
-  const world = new World()
-  const runtime = world.client()
-  const app = () => {
-    void currentOperation().checkpoint('charge', () => sleep(runtime.timer, 10))
-    return Promise.reject({ status: 400 })
-  }
-  const pay = fetchIdempotency(app, { ...options(), store: memoryStore({ runtime }), onCrash: 'hold', onEvent: () => undefined })
-  expect((await world.run(pay(post()))).status).toBe(503)
 })
 
 test('what is no Request, as Hono’s context, is refused', async () => {

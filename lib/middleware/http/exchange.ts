@@ -7,7 +7,7 @@ import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
-import { mayHavePaid, misleading, statusesOf } from '../../idempotency/refusal.ts'
+import { uncertain } from '../../idempotency/successor.ts'
 import { refuseItem, snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
 import type { LambdaContext } from '../../lease/invocation.ts'
@@ -187,15 +187,21 @@ type Writing = Pick<Operation, 'transact' | 'complete'>
 /** Whoever is turned away at the door must not be able to block a free key, nor to free a held one. */
 const NOT_LET_IN: ReadonlySet<number> = new Set([401, 403, 407, 429])
 
-/** As `Attempt.fail`. And no framework around us may answer a payment in doubt with the error's 4xx. */
+const DECLINED = 402
+
+const statusesOf = (error: unknown): number[] =>
+  readable(() => [Object(error).status, Object(error).statusCode].map(Number)) ?? []
+
+/** Frameworks answer with the status of an error that nobody has caught: a ledger's 404 would be final, after the charge. */
+const comesOfStep = (status: number, { checkpoints }: Attempt): boolean =>
+  status !== DECLINED && checkpoints.unknown.values().some((error) => statusesOf(error).includes(status))
+
+/** As `Attempt.fail`. Nor may a framework around us answer with that status. */
 async function failed(attempt: Attempt, cause: unknown): Promise<void> {
-  const status = statusesOf(cause).find(is4xx)
-  // Before the steps under way are waited for: the handler has not seen what they do.
-  const misleads = status && mayHavePaid(attempt, status)
   await attempt.fail(cause)
-  if (!misleads) return
+  if (!statusesOf(cause).some((status) => is4xx(status) && comesOfStep(status, attempt))) return
   callHook('an operation whose outcome is uncertain', () => Promise.reject(cause))
-  throw misleading({ key: attempt.handle.key, cause })
+  throw uncertain({ key: attempt.handle.key, cause })
 }
 
 interface Judged {
@@ -216,7 +222,7 @@ async function judged<A>(
     if (status === 'streams') return { kept: answer, policy: 'unstorable', isStream: true }
     // It may be a failure with an error's code for its status, or a success.
     if (!(status >= 100 && status <= 599)) return { kept: answer, policy: plan.hold ? 'hold' : 'unstorable' }
-    if (saysNo(status, settings) && mayHavePaid(attempt, status)) return { kept: answer, policy: 'misleading' }
+    if (plan.hold && saysNo(status, settings) && comesOfStep(status, attempt)) return { kept: answer, policy: 'misleading' }
     const isFree = NOT_LET_IN.has(status) && !attempt.claim.started.crashed
     if (!stores(status)) return { kept: answer, policy: isFree ? 'retry' : plan.onFailure }
     const keeping = await answers.keep(answer)

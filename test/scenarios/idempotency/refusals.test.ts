@@ -1,6 +1,5 @@
-import { currentOperation, type Operation } from 'alonce'
+import { currentOperation } from 'alonce'
 import { describe, expect, test, vi } from 'vitest'
-import { sleep } from '../../../lib/runtime.ts'
 import { backends } from '../../support/backends.ts'
 import { entrances, type Options } from './entrances.ts'
 import { type Actor, GRACE, LEASE, outcome, stage, work } from './stage.ts'
@@ -73,61 +72,16 @@ describe.each(backends)('a refusal that is returned, on $name', (backend) => {
     expect(await s.world.run(pay(PAYMENT))).toBe('declined')
   })
 
-  test.each([
-    ['is held', undefined, [UNCERTAIN, { error: { code: 'IN_PROGRESS' } }]],
-    ['is final', 'store', [{ value: 'declined' }, { value: 'declined' }]],
-  ] as const)('V6 under a hold, after a step whose error %s, so is the refusal', async (_, onError, expected) => {
+  test('under a hold, one after a refund is final, whatever step has failed: another attempt would ship', async () => {
+    using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
     const s = await stage(backend)
-    const catchAll = () =>
-      currentOperation()
-        .checkpoint('charge', () => Promise.reject(new Error('socket hang up')))
-        .catch(() => 'declined')
-    const pay = () => s.world.run(outcome(wrap(catchAll, { ...options(s.actor()), onCrash: 'hold', onError })(PAYMENT)))
-    expect([await pay(), await pay()]).toMatchObject(expected)
-  })
-
-  const hangUp = () => Promise.reject(new Error('socket hang up'))
-  const HELD = [UNCERTAIN, { error: { code: 'IN_PROGRESS' } }]
-
-  test.each<[string, (operation: Operation, wait: () => Promise<void>) => Promise<unknown>, object[]]>([
-    ['is held beside a step that still runs', async ({ checkpoint }, wait) => void checkpoint('charge', wait), HELD],
-    ['is not booked', ({ checkpoint, transact }) => checkpoint('charge', hangUp).catch(() => transact([], 'declined')), HELD],
-    [
-      'is not completed',
-      ({ checkpoint, complete }) => checkpoint('charge', hangUp).catch(() => complete('declined', { within: {} })),
-      HELD,
-    ],
-    [
-      'is final once a step has made up for the failure: another attempt would ship what is refunded',
-      ({ checkpoint }) => checkpoint('ship', hangUp).catch(() => checkpoint('refund', () => 'refunded')),
-      [{ value: 'declined' }, { value: 'declined' }],
-    ],
-    [
-      'is held if that step began before the failure',
-      ({ checkpoint }, wait) => Promise.allSettled([checkpoint('mail', wait), checkpoint('charge', hangUp)]),
-      HELD,
-    ],
-  ])('V6 under a hold, a catch-all’s refusal %s', async (_, steps, expected) => {
-    const s = await stage(backend)
-    const a = s.actor()
-    const run = () => steps(currentOperation(), () => sleep(a.client.timer, 10)).then(() => 'declined')
-    const pay = () => s.world.run(outcome(wrap(run, { ...options(a), onCrash: 'hold' })(PAYMENT)))
-    expect([await pay(), await pay()]).toMatchObject(expected)
-  })
-
-  test('V6 under a hold, a step that has run and can’t be read lets no refusal become final', async () => {
-    const s = await stage(backend)
-    const response: { self?: object } = {}
-    response.self = response
     const run = async () => {
-      const { checkpoint, attempt } = currentOperation()
-      const [charged] = await Promise.allSettled([checkpoint('charge', () => response)])
-      return attempt === 1 ? hangUp() : charged.status === 'rejected' && 'declined'
+      const { checkpoint } = currentOperation()
+      await checkpoint('ship', () => Promise.reject(new Error('sold out'))).catch(() => checkpoint('refund', () => 'refunded'))
+      return checkpoint('mail', () => Promise.reject(new Error('socket hang up'))).catch(() => 'declined')
     }
-    const pay = () => s.world.run(outcome(wrap(run, { ...options(s.actor()), onCrash: { reconcile: () => 'retry' } })(PAYMENT)))
-    await pay()
-    await s.world.advance(LEASE + GRACE)
-    expect([await pay(), await pay()]).toMatchObject(HELD)
+    const pay = (fn: () => unknown) => s.world.run(wrap(fn, { ...options(s.actor()), onCrash: 'hold' })(PAYMENT))
+    expect([await pay(run), await pay(() => 'shipped')]).toEqual(['declined', 'declined'])
   })
 
   test('V6 a method that has lost its object does not say no', async () => {

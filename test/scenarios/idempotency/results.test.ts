@@ -390,12 +390,6 @@ describe.each(backends)('results on $name', (backend) => {
     expect(runs).toBe(1)
   })
 
-  test('I30 under a hold too, a decline that ends p-retry is final', async () => {
-    const decline = () => Promise.reject(endOfRetries(new Error('Declined.')))
-    const { second } = await twice(await stage(backend), decline, { onError: 'store', onCrash: 'hold' })
-    expect(second).toMatchObject({ error: { message: 'Declined.' } })
-  })
-
   test.each([
     ['a lock that is held', new AlonceError('LOCK_HELD', 'The account is busy.'), [2, 1]],
     ['a store that is away', new AggregateError([new AlonceError('STORE_UNAVAILABLE', 'Try again.')]), [2, 2]],

@@ -273,7 +273,6 @@ describe.skipIf(serverMissing('postgres'))('a transaction that is lost between c
     const withoutCommit = async () => {
       const { checkpoint, complete } = currentOperation()
       await Promise.allSettled([checkpoint('charge', () => Promise.reject({ status: 422 })), within.query('BEGIN')])
-      await checkpoint('mail', () => 'sent')
       return complete(new Response(null, { status: 422 }), { within })
     }
     const store = postgresStore({ client: pool, ...PATIENT })
