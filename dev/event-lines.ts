@@ -23,6 +23,7 @@ const ALL: { readonly [name in EventName]: true } = {
   'checkpoint-failed': true,
   reconciled: true,
   'reconcile-failed': true,
+  'refused-in-doubt': true,
   completed: true,
   'completion-failed': true,
   abandoned: true,

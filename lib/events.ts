@@ -15,6 +15,7 @@ const OF_OPERATIONS = [
   'checkpoint-failed',
   'reconciled',
   'reconcile-failed',
+  'refused-in-doubt',
   'completed',
   'completion-failed',
   'abandoned',
@@ -62,13 +63,20 @@ export interface AlonceEvent {
 /** May be async. What it throws or rejects with becomes a process warning, and changes nothing else. */
 export type OnEvent = (event: AlonceEvent) => unknown
 
-/** Without a listener these are worth a line: somebody's effect may run twice, or already has. */
-const WARN: ReadonlySet<EventName> = new Set(['lost', 'completion-failed', 'checkpoint-failed', 'run-unprotected'])
+/** Without a listener these are worth a line: somebody's effect may run twice, or already has, or is denied. */
+const WARN: ReadonlySet<EventName> = new Set([
+  'lost',
+  'completion-failed',
+  'checkpoint-failed',
+  'refused-in-doubt',
+  'run-unprotected',
+])
 
 /**
  * Publishes on `node:diagnostics_channel` as `alonce:<event>` and gives the event to `onEvent`. Without `onEvent`, `lost`,
- * `completion-failed`, `checkpoint-failed` and `run-unprotected` print one line of JSON as a warning, as does `completed` with a `code`. What
- * `onEvent` throws becomes a process warning. What a subscriber of the channel throws becomes an uncaught exception: Node.js sees to that, and we can't catch it.
+ * `completion-failed`, `checkpoint-failed`, `refused-in-doubt` and `run-unprotected` print one line of JSON as a warning, as does `completed`
+ * with a `code`. What `onEvent` throws becomes a process warning.
+ * What a subscriber of the channel throws becomes an uncaught exception: Node.js sees to that, and we can't catch it.
  */
 export function emit(event: AlonceEvent, onEvent: OnEvent | undefined): void {
   const topic = CHANNELS[event.event]

@@ -54,7 +54,7 @@ export class AlonceAlarms extends Construct {
     for (const alarm of this.all) alarm.addAlarmAction(...actions)
   }
 
-  /** After each of these events, an effect may happen twice. */
+  /** After each of these events, an effect may happen twice, or is denied though it has happened. */
   #eventAlarms(events: AlonceEvents): Alarm[] {
     const { service, namespace } = events.source
     const name = this.node.tryFindChild(`Lost-${service}`) ? `${service}-${namespace}` : service
@@ -62,6 +62,7 @@ export class AlonceAlarms extends Construct {
       Lost: [events.metricLost(), 'a lease was lost, and another caller may have taken over'],
       CompletionFailed: [events.metricCompletionFailures(), 'a result could not be stored, so the operation may run again'],
       CheckpointFailed: [events.metricCheckpointFailures(), 'a checkpoint could not be stored, so its step may run again'],
+      RefusedInDoubt: [events.metricRefusalsInDoubt(), 'a caller was refused for good, though a step may have paid'],
       RunUnprotected: [events.metricUnprotectedRuns(), 'code ran without protection, because the table did not answer'],
     }
     return Object.entries(alarms).map(([id, [metric, problem]]) => {

@@ -86,6 +86,11 @@ export class AlonceEvents {
     return this.#once('checkpoint-failed', options)
   }
 
+  /** A refusal was made final under a hold, though a step may have paid. */
+  metricRefusalsInDoubt(options: EventMetricOptions = {}): IMetric {
+    return this.#once('refused-in-doubt', options)
+  }
+
   /** Code ran without protection, because the store did not answer (`onStoreUnavailable: 'run-unprotected'`). */
   metricUnprotectedRuns(options: MetricOptions = {}): IMetric {
     return this.#query("event = 'run-unprotected'", { label: 'run-unprotected', ...options })

@@ -13,7 +13,7 @@ import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
-import { isRefusal, warnIfUnfounded } from './refusal.ts'
+import { isRefusal, reportIfInDoubt } from './refusal.ts'
 import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
 import {
@@ -193,7 +193,7 @@ export class Attempt {
       await this.#abandon()
       return unstored()
     }
-    warnIfUnfounded(this, value)
+    reportIfInDoubt(this, value)
     // Otherwise it may yet end as a failure, which waits for its steps.
     if (this.claim.call.plan.onUnstorable === 'hold') this.#checkpoints?.callOff()
     const result = policy === 'unstorable' || policy === 'too-large' ? WHY_UNSTORED[policy] : await this.#encoded(value)
@@ -293,7 +293,9 @@ export class Attempt {
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */
   async afterTransaction(hasFailed = false): Promise<TransactionOutcome | undefined> {
     if (this.#transaction !== undefined) await this.#transaction.catch(() => undefined)
-    const within = this.#transacted?.outcome === 'completed' && this.#transacted.within
+    const booked = this.#transacted?.outcome === 'completed' ? this.#transacted : undefined
+    if (booked) reportIfInDoubt(this, booked.value)
+    const within = booked?.within
     if (within && this.#checkpoints?.isAtWork && (hasFailed || (await isRolledBack(this.claim, within))))
       await awaitSteps(this.claim, within, this.#checkpoints.settle())
     if (this.#transacted) this.claim.lease.finish('finished')

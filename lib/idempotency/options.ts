@@ -87,8 +87,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /**
    * Whether a result tells its caller that nothing was done, as a decline does: `(result) => result.status === 'declined'`. That is true
    * only once the store has it, or another attempt may pay. So the call rejects with `OUTCOME_UNCERTAIN` if it is not stored. This is asked
-   * only in doubt, and never about an error. If it throws, that counts as yes. Let `storeWhen` keep what this names. Default: every result
-   * comes out, stored or not.
+   * only in doubt, and never about an error. If it throws, that counts as yes. It does not cover a result that `storeWhen` refuses, nor one
+   * of an unprotected run: those come out unstored. Default: every result comes out, stored or not.
    */
   readonly isRefusal?: ((result: R) => boolean) | undefined
   /**

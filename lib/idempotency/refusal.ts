@@ -1,4 +1,5 @@
-import { askHook, emitWarning } from '../events.ts'
+import { readable } from '../check.ts'
+import { askHook } from '../events.ts'
 import type { Checkpoints } from './checkpoints.ts'
 import type { Claim } from './claim.ts'
 import { askWithin, type Operation } from './operation.ts'
@@ -17,16 +18,22 @@ export function isRefusal({ claim, handle }: Refusing, value: unknown, otherwise
   return !!askWithin(handle, () => askHook('isRefusal', () => ask?.(value), otherwise))
 }
 
-let hasWarned = false
+/** Payment Required: what providers say of a charge that they have not made. */
+export const DECLINED = 402
+
+export const statusesOf = (error: unknown): number[] =>
+  readable(() => [Object(error).status, Object(error).statusCode].map(Number)) ?? []
 
 /**
  * Under a hold, a catch-all may have made this refusal of a charge's time-out. It is stored all the same: the function may as well have
- * refunded, and another attempt would ship.
+ * refunded, and another attempt would ship. So somebody has to look.
  */
-export function warnIfUnfounded(attempt: Refusing, value: unknown): void {
-  const { call, lease } = attempt.claim
-  if (hasWarned || !call.plan.hold) return
-  const { unknown, isAtWork } = attempt.checkpoints
-  hasWarned = (lease.hasEndedEarly || isAtWork || unknown.size > 0) && isRefusal(attempt, value, false)
-  if (hasWarned) emitWarning(`alonce: ${call.key} is refused for good, though a step may have paid: let unknown errors out`)
+export function reportIfInDoubt(attempt: Refusing, value: unknown): void {
+  const reason = attempt.claim.call.plan.hold && doubtOf(attempt)
+  if (reason && isRefusal(attempt, value, false)) attempt.claim.report('refused-in-doubt', { reason })
+}
+
+function doubtOf({ claim, checkpoints }: Refusing): string | false {
+  if (checkpoints.unknown.values().some((error) => !statusesOf(error).includes(DECLINED))) return 'unknown'
+  return checkpoints.isAtWork ? 'still-running' : claim.lease.hasEndedEarly && 'aborted'
 }

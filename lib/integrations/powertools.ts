@@ -57,6 +57,7 @@ const LEVEL: { readonly [event in EventName]: Level } = {
   'abandon-failed': 'warn',
   'checkpoint-failed': 'warn',
   'reconcile-failed': 'warn',
+  'refused-in-doubt': 'warn',
   'completion-failed': 'warn',
   lost: 'warn',
   overdue: 'warn',

@@ -1,15 +1,79 @@
-import { withIdempotency } from 'alonce'
-import { memoryStore } from 'alonce/memory'
-import { expect, test, vi } from 'vitest'
+import { type Operation, withIdempotency } from 'alonce'
+import { describe, expect, test, vi } from 'vitest'
+import { sleep } from '../../lib/runtime.ts'
+import { LEASE, type Stage, stage } from '../scenarios/idempotency/stage.ts'
+import { backends } from '../support/backends.ts'
 
-test('under a hold, a catch-all’s refusal of a step that may have paid is stored, and a warning tells of the first', async () => {
-  using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
-  const options = { store: memoryStore(), onCrash: 'hold', key: 'p1', isRefusal: (result: string) => result === 'no' } as const
-  const hangUp = () => Promise.reject(new Error('socket hang up'))
-  const pay = (operation: string, charge: () => Promise<string>, otherwise: string) =>
-    withIdempotency({ ...options, operation }, ({ checkpoint }) => checkpoint('charge', charge).catch(() => otherwise))
-  await pay('definite', async () => 'no', 'no')
-  await pay('success', hangUp, 'yes')
-  expect([await pay('first', hangUp, 'no'), await pay('second', hangUp, 'no')]).toEqual(['no', 'no'])
-  expect(warned.mock.calls).toEqual([[expect.stringMatching(/once\/first\/.* may have paid/)]])
+type Pay = (operation: Operation, s: Stage) => Promise<string>
+
+const HELD = { operation: 'pay', onCrash: 'hold', leaseMs: LEASE, isRefusal: (result: string) => result === 'no' } as const
+
+const catchAll =
+  (answer: string, error: object = new Error('socket hang up')): Pay =>
+  ({ checkpoint }) =>
+    checkpoint('charge', () => Promise.reject(error)).catch(() => answer)
+
+const besideStep: Pay = async ({ checkpoint }) => {
+  checkpoint('charge', () => new Promise(() => undefined)).catch(String)
+  return 'no'
+}
+
+const afterTimeout: Pay = (_, { world }) => sleep(world.client().timer, 2000).then(() => 'no')
+
+const booked =
+  (answer: string): Pay =>
+  async (operation, s) =>
+    operation.transact([], await catchAll(answer)(operation, s))
+
+const bookedAndThrown: Pay = (operation, s) => booked('no')(operation, s).then(() => Promise.reject(new Error('declined')))
+
+describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
+  /** The reasons that two payments were reported with. Each must have stored what its function has said. */
+  async function reported(pay: Pay, options: object = {}): Promise<unknown[]> {
+    const s = await stage(backend)
+    const { store, onEvent, named } = s.actor()
+    for (const key of ['p1', 'p2']) {
+      const call = withIdempotency({ ...HELD, store, onEvent, key, label: key, ...options }, (operation) => pay(operation, s))
+      await s.world.run(call.catch(String))
+      expect(await s.record('pay', key)).toMatchObject({ status: 'completed' })
+    }
+    return named('refused-in-doubt').map(({ label, reason }) => `${label} ${reason}`)
+  }
+
+  test.each([
+    ['after a step’s error that is held', catchAll('no'), {}, 'unknown'],
+    ['beside a step', besideStep, {}, 'still-running'],
+    ['after the signal has aborted', afterTimeout, { timeoutMs: 1000 }, 'aborted'],
+  ])('tells of each refusal %s', async (_when, pay, options, reason) => {
+    expect(await reported(pay, options)).toEqual([`p1 ${reason}`, `p2 ${reason}`])
+  })
+
+  test.each([
+    ['a success', catchAll('yes'), {}],
+    ['a refusal that a step has returned', (({ checkpoint }) => checkpoint('charge', () => 'no')) as Pay, {}],
+    ['a step’s error that onError calls final', catchAll('no'), { onError: 'store' }],
+    ['a step’s 402', catchAll('no', { statusCode: 402 }), {}],
+    ['an operation without a hold', besideStep, { onCrash: 'retry' }],
+  ])('is silent about %s', async (_what, pay, options) => {
+    expect(await reported(pay, options)).toEqual([])
+  })
+
+  if (backend.name.startsWith('dynamodb'))
+    test.each([
+      ['a refusal', booked('no'), ['p1 unknown', 'p2 unknown']],
+      ['a refusal, and throws', bookedAndThrown, ['p1 unknown', 'p2 unknown']],
+      ['a success', booked('yes'), []],
+    ])('of a function that books %s', async (_what, pay, expected) => {
+      using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
+      expect(await reported(pay)).toEqual(expected)
+    })
+
+  test('prints a line without onEvent', async () => {
+    using printed = vi.spyOn(console, 'warn').mockReturnValue()
+    await reported(catchAll('no'), { onEvent: undefined })
+    expect(printed.mock.calls.map(([line]) => JSON.parse(line))).toMatchObject([
+      { alonce: 'refused-in-doubt', label: 'p1' },
+      { alonce: 'refused-in-doubt', label: 'p2' },
+    ])
+  })
 })

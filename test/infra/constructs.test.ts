@@ -274,6 +274,7 @@ describe('metrics', () => {
       'Lost-payments',
       'CompletionFailed-payments',
       'CheckpointFailed-payments',
+      'RefusedInDoubt-payments',
       'RunUnprotected-payments',
     ])
     Assertions.fromStack(stack).allResourcesProperties('AWS::CloudWatch::Alarm', {

@@ -340,7 +340,7 @@ function shownQueries() {
   const queries = metrics
     .map(({ Expression = '' }) => /^SELECT SUM\(AlonceEvents\) FROM "(.+)" WHERE (.+)$/.exec(Expression))
     .filter((match) => match !== null)
-  expect(queries.length).toBe(12)
+  expect(queries.length).toBe(15)
   return queries.map(([, namespace, where = '']) => ({
     namespace,
     where: [...where.matchAll(/(\w+) = '/g)].map(([, name = '']) => name),

@@ -7,6 +7,7 @@ import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
 import { beginOperation, type CallInput } from '../../idempotency/once.ts'
 import { currentOperation, type Operation, runWithin } from '../../idempotency/operation.ts'
 import type { Plan } from '../../idempotency/options.ts'
+import { DECLINED, statusesOf } from '../../idempotency/refusal.ts'
 import { uncertain } from '../../idempotency/successor.ts'
 import { refuseItem, snapshotOf } from '../../idempotency/transact.ts'
 import { isStillRead, resultOf } from '../../lease/ended.ts'
@@ -186,11 +187,6 @@ type Writing = Pick<Operation, 'transact' | 'complete'>
 
 /** Whoever is turned away at the door must not be able to block a free key, nor to free a held one. */
 const NOT_LET_IN: ReadonlySet<number> = new Set([401, 403, 407, 429])
-
-const DECLINED = 402
-
-const statusesOf = (error: unknown): number[] =>
-  readable(() => [Object(error).status, Object(error).statusCode].map(Number)) ?? []
 
 /** Frameworks answer with the status of an error that nobody has caught: a ledger's 404 would be final, after the charge. */
 const comesOfStep = (status: number, { checkpoints }: Attempt): boolean =>
