@@ -14,7 +14,7 @@ import { codeOf, type LockRequest, report } from './request.ts'
 
 /** A lock that we hold, for as long as its lease is trusted. */
 export interface Lock {
-  /** The readable name, made of the key. */
+  /** The readable name, made of the key. It is escaped, and so is no key: given as one, it may name another lock. */
   readonly name: string
   /** Larger than that of every earlier grant. Pass it to the resource, and let the resource refuse a smaller one. */
   readonly fence: Fence

@@ -38,6 +38,13 @@ describe('a handle', () => {
     expect(lock.remainingMs()).toBe(0)
   })
 
+  test('has a name that is no key: given as one, it names another lock', async () => {
+    const { store } = setUp()
+    await using lock = await acquireLock({ store, key: ['account', 7] })
+    await using other = await tryAcquireLock({ store, key: lock.name })
+    expect(other?.name).toBe('account%2F%3D7')
+  })
+
   test('shows no owner when it is printed', async () => {
     const { store } = setUp()
     const lock = await acquireLock({ store, key: 'k' })
