@@ -86,7 +86,7 @@ export class AlonceEvents {
     return this.#once('checkpoint-failed', options)
   }
 
-  /** A refusal was made final under a hold, though a step may have paid. */
+  /** A refusal was made final, though a step may have paid. */
   metricRefusalsInDoubt(options: EventMetricOptions = {}): IMetric {
     return this.#once('refused-in-doubt', options)
   }

@@ -13,7 +13,7 @@ import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
-import { isRefusal, reportIfInDoubt } from './refusal.ts'
+import { isRefusal, reportIfAbort, reportIfInDoubt } from './refusal.ts'
 import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
 import {
@@ -277,9 +277,12 @@ export class Attempt {
   /** Resolves to false if it was sent, and is not the last word. */
   async #storeError(error: unknown): Promise<boolean> {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
-    if (!this.#mustStayHeld()) return this.#sendError(error).catch(() => false)
-    this.#leave('unknown')
-    return true
+    if (this.#mustStayHeld()) {
+      this.#leave('unknown')
+      return true
+    }
+    reportIfAbort(this, error)
+    return this.#sendError(error).catch(() => false)
   }
 
   /** For a function that was never called. Gives the record back, but not one that was held: `reconcile` spoke of a retry now. Never throws. */

@@ -29,6 +29,8 @@ export class Checkpoints {
   readonly failedForGood: Set<string> = new Set()
   /** Under a hold: the errors of the steps of which nobody knows what they have done. The function may throw another. */
   readonly unknown: Map<string, unknown> = new Map()
+  /** A step has run in an earlier attempt, and the function has got an error in place of its value. */
+  hasUnreadable = false
   readonly #claim: Claim
   readonly #judge: Claim['policyFor']
   /** What is stored, by earlier attempts or by this one. */
@@ -87,7 +89,7 @@ export class Checkpoints {
     const value = own && (await own)
     // Made anew, as for a later attempt: what the code has done to the first value is not in it.
     const text = this.#stored.get(name) ?? (own && this.#encoded.get(name))
-    if (text !== undefined) return (await this.#decode(name, text)) as Awaited<T>
+    if (text !== undefined) return (await this.#recall(name, text)) as Awaited<T>
     if (own !== undefined) return value as Awaited<T>
     // A step that is under way comes to its end, with those within it.
     const isWithin = outer.some((step) => step.startsWith(owner))
@@ -316,6 +318,13 @@ export class Checkpoints {
     if (reply.outcome === 'lost' || reply.outcome === 'uncertain')
       throw lease.isClosed ? lease.endedError() : lease.lose(reply.outcome)
     return reply.outcome === 'exists' ? reply.value : text
+  }
+
+  #recall(name: string, text: string): Promise<unknown> {
+    return this.#decode(name, text).catch((error) => {
+      this.hasUnreadable = true
+      throw error
+    })
   }
 
   async #decode(name: string, text: string): Promise<unknown> {

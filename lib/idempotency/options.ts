@@ -94,7 +94,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /**
    * What an error of the function means. `retry`: the record is given back, the next call runs. `store`: the error is final and thrown
    * again, with its name, message, `code`, `statusCode`, `expose` and `headers`; it does not apply to aborts (`AbortError`) and
-   * errors of Alonce; a function's `store` does, but for `IN_PROGRESS`, `STORE_…` and those with the status 503. `hold`: nobody knows
+   * errors of Alonce; a function's `store` does, but for `IN_PROGRESS`, `STORE_…` and those with the status 503. It does apply to a
+   * charge's time-out or broken connection, so for payments let a function name the declines. `hold`: nobody knows
    * what it has done, so `onCrash` decides; without `onCrash` a function's `hold` stores any error. Default: `retry`, and with
    * `onCrash: 'hold'` or `reconcile` it is `hold`.
    */

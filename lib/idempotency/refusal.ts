@@ -1,5 +1,6 @@
 import { readable } from '../check.ts'
 import { askHook } from '../events.ts'
+import { comesOfAbort } from '../lease/ended.ts'
 import type { Checkpoints } from './checkpoints.ts'
 import type { Claim } from './claim.ts'
 import { askWithin, type Operation } from './operation.ts'
@@ -33,7 +34,13 @@ export function reportIfInDoubt(attempt: Refusing, value: unknown): void {
   if (reason && isRefusal(attempt, value, false)) attempt.claim.report('refused-in-doubt', { reason })
 }
 
+/** `onError` has made it final, though it only says that somebody has stopped waiting. Another attempt might charge again, so it stays so. */
+export function reportIfAbort({ claim }: Refusing, error: unknown): void {
+  if (readable(() => comesOfAbort(error))) claim.report('refused-in-doubt', { reason: 'aborted' })
+}
+
 function doubtOf({ claim, checkpoints }: Refusing): string | false {
   if (checkpoints.unknown.values().some((error) => !statusesOf(error).includes(DECLINED))) return 'unknown'
+  if (checkpoints.hasUnreadable) return 'unreadable'
   return checkpoints.isAtWork ? 'still-running' : claim.lease.hasEndedEarly && 'aborted'
 }

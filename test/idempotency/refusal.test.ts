@@ -7,6 +7,7 @@ import { backends } from '../support/backends.ts'
 type Pay = (operation: Operation, s: Stage) => Promise<string>
 
 const HELD = { operation: 'pay', onCrash: 'hold', leaseMs: LEASE, isRefusal: (result: string) => result === 'no' } as const
+const STORING = { onCrash: 'retry', onError: 'store' }
 
 const catchAll =
   (answer: string, error: object = new Error('socket hang up')): Pay =>
@@ -19,6 +20,9 @@ const besideStep: Pay = async ({ checkpoint }) => {
 }
 
 const afterTimeout: Pay = (_, { world }) => sleep(world.client().timer, 2000).then(() => 'no')
+
+const timedOut: Pay = () => Promise.reject(new DOMException('no answer', 'TimeoutError'))
+const wrappedAbort: Pay = () => Promise.reject(new Error('fetch failed', { cause: new DOMException('', 'AbortError') }))
 
 const booked =
   (answer: string): Pay =>
@@ -44,6 +48,8 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     ['after a step’s error that is held', catchAll('no'), {}, 'unknown'],
     ['beside a step', besideStep, {}, 'still-running'],
     ['after the signal has aborted', afterTimeout, { timeoutMs: 1000 }, 'aborted'],
+    ['that is a stored time-out', timedOut, STORING, 'aborted'],
+    ['that is a stored abort within a client’s error', wrappedAbort, STORING, 'aborted'],
   ])('tells of each refusal %s', async (_when, pay, options, reason) => {
     expect(await reported(pay, options)).toEqual([`p1 ${reason}`, `p2 ${reason}`])
   })
@@ -53,6 +59,7 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     ['a refusal that a step has returned', (({ checkpoint }) => checkpoint('charge', () => 'no')) as Pay, {}],
     ['a step’s error that onError calls final', catchAll('no'), { onError: 'store' }],
     ['a step’s 402', catchAll('no', { statusCode: 402 }), {}],
+    ['a stored decline', () => Promise.reject(new Error('declined')), STORING],
     ['an operation without a hold', besideStep, { onCrash: 'retry' }],
   ])('is silent about %s', async (_what, pay, options) => {
     expect(await reported(pay, options)).toEqual([])
@@ -67,6 +74,21 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
       using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
       expect(await reported(pay)).toEqual(expected)
     })
+
+  test('tells of a refusal after a step whose value could not be stored', async () => {
+    const s = await stage(backend)
+    const { store, onEvent, named } = s.actor()
+    const pay = () =>
+      withIdempotency({ ...HELD, store, onEvent, key: 'p1', onError: 'retry' }, ({ checkpoint }) =>
+        checkpoint('charge', () => new Map([[1, 2]])).then(
+          () => Promise.reject(new Error('out of stock')),
+          () => 'no',
+        ),
+      )
+    await expect(s.world.run(pay())).rejects.toThrow('out of stock')
+    expect(await s.world.run(pay())).toBe('no')
+    expect(named('refused-in-doubt')).toMatchObject([{ reason: 'unreadable' }])
+  })
 
   test('prints a line without onEvent', async () => {
     using printed = vi.spyOn(console, 'warn').mockReturnValue()

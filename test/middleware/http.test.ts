@@ -1433,13 +1433,16 @@ test.each([
   ['is stored if the handler has chosen it', { status: 404 }, 400, undefined, 400],
   ['is stored if it is no failure', { status: 200 }, 200, undefined, 200],
   ['is stored if onError calls the error final', { status: 404 }, 404, 'store', 404],
+  ['is stored if onError lets the step run again', { status: 404 }, 404, 'retry', 404],
 ] as const)('under a hold, the status after a step’s error %s: %j', async (_, error, status, onError, repeated) => {
+  using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
   const app = () =>
     currentOperation()
       .checkpoint('book', () => Promise.reject(error))
       .catch(() => new Response(null, { status }))
   const pay = fetchIdempotency(app, { ...options(), onCrash: 'hold', onError, onEvent: () => undefined })
   expect([(await pay(post())).status, (await pay(post())).status]).toEqual([repeated === 409 ? 503 : status, repeated])
+  expect(warned.mock.calls).toEqual(repeated === 409 ? [[expect.stringContaining('catch it within the step')]] : [])
 })
 
 test.each([

@@ -1,6 +1,6 @@
 import { readable } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
-import { callHook } from '../../events.ts'
+import { callHook, emitWarning } from '../../events.ts'
 import type { Attempt, CallDecision, ResultPolicy } from '../../idempotency/attempt.ts'
 import { reporter } from '../../idempotency/claim.ts'
 import type { Reconcile } from '../../idempotency/crashed-attempt.ts'
@@ -156,6 +156,7 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   try {
     outcome = await attempt.complete(kept, policy)
   } catch (error) {
+    if (policy === 'misleading') emitWarning(`alonce: ${attempt.handle.key} ${HELD_REFUSAL}`)
     return refuse(error)
   }
   if (offered && outcome === offered.kept) return answers.unused?.(offered.answer, outcome) ?? offered.answer
@@ -165,6 +166,9 @@ async function finish<A>(attempt: Attempt, { answers, run, refuse, settings }: F
   if (policy === 'store') return answers.unused?.(answer, kept) ?? answer
   return policy === 'unstorable' && answers.unkept ? answers.unkept(answer) : answer
 }
+
+const HELD_REFUSAL =
+  'is answered with 503, not with the status of a step’s error that is held. If that is final, catch it within the step.'
 
 const is4xx = (status: number): boolean => status >= 400 && status < 500
 
