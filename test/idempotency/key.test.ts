@@ -106,6 +106,10 @@ describe('the record’s key', () => {
     expect(new Set(keys).size).toBe(4)
   })
 
+  test('an array of one part is that part', () => {
+    expect(onceKey('charge', { key: ['a'] })).toBe(onceKey('charge', { key: 'a' }))
+  })
+
   test('a scope that is there but undefined is missing, not absent', () => {
     expect(() => onceKey('charge', { key: 'a', scope: undefined })).toThrow(/scope/)
   })
