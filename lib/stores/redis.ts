@@ -87,6 +87,9 @@ interface Place {
 /** What Redis says of a large row in its place. */
 type Told = Omit<Answer, 'row'> & Pick<Row, 'version'>
 
+/** How far apart the clocks of a cluster's primaries may be. */
+const CLUSTER_SKEW_MS = 1000
+
 const CROSS_SLOT = Symbol('the keys are in different slots')
 const ifCrossSlot = (error: unknown) => (/CROSSSLOT/.test(String(error)) ? CROSS_SLOT : Promise.reject(error))
 
@@ -198,9 +201,14 @@ class RedisRows implements Rows {
       throw unanswered('redis', new Error('The client has given the answer to another request'), true)
     const [, now, applied, found, guardBody]: readonly unknown[] = answer
     const code = Number(applied)
-    const told = { now: exactly(Number(now)), applied: code === 1, ...(guard && { guardBody: String(guardBody) }) }
+    const told = { now: this.#timeOf(Number(now)), applied: code === 1, ...(guard && { guardBody: String(guardBody) }) }
     if (code === LARGE) return this.#large({ key, guard }, { ...told, version: Number(found) }, ahead)
     return { ...told, row: found ? rowIn(String(found)) : undefined }
+  }
+
+  /** A holder may count by another primary's clock than who takes over: that one waits until the slowest has come so far, too. */
+  #timeOf(nowMs: number): Seen['now'] {
+    return { earliest: 'nodes' in this.#client ? nowMs - CLUSTER_SKEW_MS : nowMs, latest: nowMs }
   }
 
   /**

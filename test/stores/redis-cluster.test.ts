@@ -1,5 +1,5 @@
 import { Cluster, Redis } from 'ioredis'
-import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
 import { diagnose } from '../../lib/cli/rows/doctor.ts'
 import { withIdempotency } from '../../lib/index.ts'
 import { notInstalled } from '../../lib/stores/clients/connected.ts'
@@ -73,6 +73,23 @@ test.skipIf(missing)('the Cluster of ioredis spreads records over its primaries,
   expect(one).toEqual(other)
   for (const { admin } of [first, second]) expect(await admin.keys('spread:*')).not.toEqual([])
 })
+
+test.skipIf(missing)(
+  'V5 no moment is past for who has asked a fast primary, and to come for who has asked a slow one',
+  async () => {
+    await clusterStore('clocks:')
+    const client = new Cluster([first.server.url], { slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+    onTestFinished(() => client.disconnect())
+    const rows = redisRows({ client, prefix: 'clocks:' })
+    const call = client.call.bind(client) as (...args: unknown[]) => Promise<unknown[]>
+    // The script tells the time in its answer's second place.
+    const ahead = async (...args: unknown[]) => call(...args).then((answer) => answer.with(1, Number(answer[1]) + 990))
+    using asked = vi.spyOn(client, 'call').mockImplementationOnce(ahead)
+    const [contender, holder] = [await rows.load('on a fast one'), await rows.load('on a slow one')]
+    expect(asked).toHaveBeenCalledTimes(2)
+    expect(contender.now.earliest).toBeLessThanOrEqual(holder.now.latest)
+  },
+)
 
 test.skipIf(missing).each([false, true])(
   'V1 a cluster votes in a quorum without guards; pipelining: %s',
