@@ -13,7 +13,7 @@ import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
-import { isRefusal, reportIfAbort, reportIfInDoubt } from './refusal.ts'
+import { isRefusal, reportErrorInDoubt, reportIfInDoubt } from './refusal.ts'
 import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
 import {
@@ -114,6 +114,7 @@ export class Attempt {
       this.#transaction = undefined
     }
     if ('error' in this.#transacted) throw this.#transacted.error
+    reportIfInDoubt(this, this.#transacted.value)
     return result
   }
 
@@ -281,7 +282,7 @@ export class Attempt {
       this.#leave('unknown')
       return true
     }
-    reportIfAbort(this, error)
+    reportErrorInDoubt(this, error)
     return this.#sendError(error).catch(() => false)
   }
 
@@ -296,9 +297,7 @@ export class Attempt {
   /** What the attempt's transaction has made of it, one that the function did not wait for too. */
   async afterTransaction(hasFailed = false): Promise<TransactionOutcome | undefined> {
     if (this.#transaction !== undefined) await this.#transaction.catch(() => undefined)
-    const booked = this.#transacted?.outcome === 'completed' ? this.#transacted : undefined
-    if (booked) reportIfInDoubt(this, booked.value)
-    const within = booked?.within
+    const within = this.#transacted?.outcome === 'completed' && this.#transacted.within
     if (within && this.#checkpoints?.isAtWork && (hasFailed || (await isRolledBack(this.claim, within))))
       await awaitSteps(this.claim, within, this.#checkpoints.settle())
     if (this.#transacted) this.claim.lease.finish('finished')

@@ -1,4 +1,4 @@
-import { readable } from '../check.ts'
+import { hasRun, readable } from '../check.ts'
 import { askHook } from '../events.ts'
 import { comesOfAbort } from '../lease/ended.ts'
 import type { Checkpoints } from './checkpoints.ts'
@@ -34,9 +34,10 @@ export function reportIfInDoubt(attempt: Refusing, value: unknown): void {
   if (reason && isRefusal(attempt, value, false)) attempt.claim.report('refused-in-doubt', { reason })
 }
 
-/** `onError` has made it final, though it only says that somebody has stopped waiting. Another attempt might charge again, so it stays so. */
-export function reportIfAbort({ claim }: Refusing, error: unknown): void {
-  if (readable(() => comesOfAbort(error))) claim.report('refused-in-doubt', { reason: 'aborted' })
+/** `onError` has made it final, with or without a hold. Another attempt might charge again, so it stays so. */
+export function reportErrorInDoubt({ claim, checkpoints }: Refusing, error: unknown): void {
+  const reason = readable(() => (comesOfAbort(error) ? 'aborted' : checkpoints.hasUnreadable && !hasRun(error) && 'unreadable'))
+  if (reason) claim.report('refused-in-doubt', { reason })
 }
 
 function doubtOf({ claim, checkpoints }: Refusing): string | false {

@@ -29,6 +29,14 @@ const booked =
   async (operation, s) =>
     operation.transact([], await catchAll(answer)(operation, s))
 
+const bookedBesideStep: Pay = async ({ checkpoint, transact }) => {
+  const { promise: charged, resolve } = Promise.withResolvers<void>()
+  const charge = checkpoint('charge', () => charged).catch(String)
+  await transact([], 'no')
+  resolve()
+  return charge.then(() => 'no')
+}
+
 const bookedAndThrown: Pay = (operation, s) => booked('no')(operation, s).then(() => Promise.reject(new Error('declined')))
 
 describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
@@ -69,24 +77,25 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     test.each([
       ['a refusal', booked('no'), ['p1 unknown', 'p2 unknown']],
       ['a refusal, and throws', bookedAndThrown, ['p1 unknown', 'p2 unknown']],
+      ['a refusal beside a step, and waits for that', bookedBesideStep, ['p1 still-running', 'p2 still-running']],
       ['a success', booked('yes'), []],
     ])('of a function that books %s', async (_what, pay, expected) => {
       using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
       expect(await reported(pay)).toEqual(expected)
     })
 
-  test('tells of a refusal after a step whose value could not be stored', async () => {
+  test.each([
+    ['returned', () => 'no'],
+    ['thrown', () => Promise.reject(new RangeError('no'))],
+  ])('tells of a refusal that is %s after a step whose value could not be stored', async (_how, refuse) => {
     const s = await stage(backend)
     const { store, onEvent, named } = s.actor()
+    const onError = (error: unknown) => (error instanceof RangeError ? 'store' : 'retry')
     const pay = () =>
-      withIdempotency({ ...HELD, store, onEvent, key: 'p1', onError: 'retry' }, ({ checkpoint }) =>
-        checkpoint('charge', () => new Map([[1, 2]])).then(
-          () => Promise.reject(new Error('out of stock')),
-          () => 'no',
-        ),
-      )
-    await expect(s.world.run(pay())).rejects.toThrow('out of stock')
-    expect(await s.world.run(pay())).toBe('no')
+      withIdempotency({ ...HELD, store, onEvent, key: 'p1', onError }, ({ checkpoint }) =>
+        checkpoint('charge', () => new Map([[1, 2]])).then(() => Promise.reject(new Error('out of stock')), refuse),
+      ).catch(({ message }) => message)
+    expect([await s.world.run(pay()), await s.world.run(pay())]).toEqual(['out of stock', 'no'])
     expect(named('refused-in-doubt')).toMatchObject([{ reason: 'unreadable' }])
   })
 
