@@ -208,7 +208,9 @@ else {
     const rows = `const pool = storePool('${server.url}'), connectRows = () => new MysqlRows(pool)`
     const text = STORE + TRY_IT.replace(/.*'alonce\/rows'/, '').replace(/declare .*/, rows)
     const flags = ['--conditions=@alonce/source', '--test', '--test-force-exit', '--test-reporter=tap']
-    const { stdout } = await inFile((file) => promisify(execFile)(process.execPath, [...flags, file], { env: {} }), text)
+    const run = (file: string) => promisify(execFile)(process.execPath, [...flags, file], { env: {} })
+    // The error's message does not say which of its tests has failed.
+    const { stdout } = await inFile(run, text).catch((error) => expect.fail(`${error.message}\n${error.stdout}`))
     expect(stdout).toMatch(/^# pass \d{2,}\n# fail 0$/m)
   })
   rowsConformance('the store for MySQL', () => new MysqlRows(pool), { describe, it })
