@@ -1,5 +1,8 @@
+import { once } from 'node:events'
 import { cpSync } from 'node:fs'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { join } from 'node:path'
+import { pipeline } from 'node:stream'
 import { describe, expect, test } from 'vitest'
 import { acquireLock, withLock } from '../../lib/index.ts'
 import { readIdentity, writeIdentity } from '../../lib/raft/group/identity-file.ts'
@@ -78,6 +81,22 @@ describe('each mistake has its sentence', () => {
     expect((await fetch(`http://${address}/health/live`)).status).toBe(200)
     running.signal('SIGTERM')
     expect(await running.ended()).toMatchObject({ status: 0, out: '' })
+  })
+
+  test('R1 status and doctor find replicas that each run alone behind one address', async () => {
+    const replicas = [await member({ name: 'a' }), await member({ name: 'b' })]
+    for (const { running } of replicas) await running.prints(/serves/)
+    let turn = 0
+    await using balancer = createServer((socket) => {
+      const { hostname, port } = new URL(`http://${replicas[turn++ % replicas.length]?.address}`)
+      pipeline(socket, connect(Number(port), hostname), socket, () => undefined)
+    }).listen(0, '127.0.0.1')
+    await once(balancer, 'listening')
+    const ask = (command: string) => alonce([command, '--store', `raft://127.0.0.1:${(balancer.address() as AddressInfo).port}`])
+    for (const command of ['status', 'doctor'])
+      expect(await ask(command)).toMatchObject({ status: 1, out: expect.stringContaining('several servers') })
+    replicas.pop()
+    expect(await ask('status')).toMatchObject({ status: 0 })
   })
 
   test('R1 another cluster’s member, for a client and for a server; a copy of a folder', async () => {

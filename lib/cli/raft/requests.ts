@@ -10,6 +10,8 @@ import { whyUnanswered } from '../unanswered.ts'
 
 const SILENCE_MS = 10_000
 const REFUSAL_MS = 3000
+/** A balancer that chooses by chance hides one of two servers once in 256 times. */
+const LOOKS = 8
 const BAD_CERTIFICATE = /CERT|SIGNATURE/
 
 export async function fetched(
@@ -94,7 +96,15 @@ export async function refusalAmong(endpoints: readonly Endpoint[], found: Found)
       },
     )
   const others = [...endpoints, ...leaders].filter((endpoint) => endpoint !== found.endpoint)
-  return (await Promise.all(others.map(refusalAt))).find((refusal) => refusal !== undefined)
+  return (await Promise.all([...others.map(refusalAt), replicaBeside(found)])).find((refusal) => refusal !== undefined)
+}
+
+/** A balancer or a name may lead to replicas that each run alone. Clients can't tell, for each keeps its connection. */
+async function replicaBeside({ endpoint, status: { members, clusterId } }: Found): Promise<string | undefined> {
+  if (members.length > 1) return undefined
+  const looks = Array.from({ length: LOOKS }, () => statusAt(endpoint, AbortSignal.timeout(REFUSAL_MS)).catch(() => undefined))
+  if ((await Promise.all(looks)).every((other) => !other || other.status.clusterId === clusterId)) return undefined
+  return `${endpoint.name} leads to several servers that are no cluster, and would grant the same locks. Run one, or start them as one cluster with --members.`
 }
 
 export const leads = ({ status }: Found): boolean => status.role === 'leader' && status.status !== 'no-leader'
