@@ -1,6 +1,6 @@
 import { hasRun, readable } from '../check.ts'
 import { askHook } from '../events.ts'
-import { comesOfAbort } from '../lease/ended.ts'
+import { comesOfAbort, isEarly, unwrapped } from '../lease/ended.ts'
 import type { Checkpoints } from './checkpoints.ts'
 import type { Claim } from './claim.ts'
 import { askWithin, type Operation } from './operation.ts'
@@ -36,12 +36,16 @@ export function reportIfInDoubt(attempt: Refusing, value: unknown): void {
 
 /** `onError` has made it final, with or without a hold. Another attempt might charge again, so it stays so. */
 export function reportErrorInDoubt({ claim, checkpoints }: Refusing, error: unknown): void {
-  const reason = readable(() => (comesOfAbort(error) ? 'aborted' : checkpoints.hasUnreadable && !hasRun(error) && 'unreadable'))
+  const reason = readable(() =>
+    comesOfAbort(unwrapped(error)) ? 'aborted' : checkpoints.hasUnreadable && !hasRun(error) && 'unreadable',
+  )
   if (reason) claim.report('refused-in-doubt', { reason })
 }
 
 function doubtOf({ claim, checkpoints }: Refusing): string | false {
   if (checkpoints.unknown.values().some((error) => !statusesOf(error).includes(DECLINED))) return 'unknown'
   if (checkpoints.hasUnreadable) return 'unreadable'
-  return checkpoints.isAtWork ? 'still-running' : claim.lease.hasEndedEarly && 'aborted'
+  // Without a look at the clocks, which would end a lease that its owner may still complete (V7).
+  const { end } = claim.lease
+  return checkpoints.isAtWork ? 'still-running' : end !== undefined && isEarly(end) && 'aborted'
 }

@@ -96,7 +96,7 @@ function consistsOf(error: unknown, kind: (error: unknown) => boolean): boolean 
 }
 
 /** The `AbortError` of p-retry is no abort: it only ends the retries. */
-function unwrapped(error: unknown): unknown {
+export function unwrapped(error: unknown): unknown {
   const { name, message, originalError } = Object(error)
   return name === 'AbortError' && originalError && originalError.message === message ? originalError : error
 }

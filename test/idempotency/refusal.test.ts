@@ -1,13 +1,15 @@
 import { type Operation, withIdempotency } from 'alonce'
 import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
-import { LEASE, type Stage, stage } from '../scenarios/idempotency/stage.ts'
+import { LEASE, type Stage, stage, work } from '../scenarios/idempotency/stage.ts'
 import { backends } from '../support/backends.ts'
 
 type Pay = (operation: Operation, s: Stage) => Promise<string>
 
 const HELD = { operation: 'pay', onCrash: 'hold', leaseMs: LEASE, isRefusal: (result: string) => result === 'no' } as const
 const STORING = { onCrash: 'retry', onError: 'store' }
+
+const END_OF_RETRIES = Object.assign(new Error('declined'), { name: 'AbortError', originalError: new Error('declined') })
 
 const catchAll =
   (answer: string, error: object = new Error('socket hang up')): Pay =>
@@ -68,6 +70,7 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     ['a step’s error that onError calls final', catchAll('no'), { onError: 'store' }],
     ['a step’s 402', catchAll('no', { statusCode: 402 }), {}],
     ['a stored decline', () => Promise.reject(new Error('declined')), STORING],
+    ['a stored decline that has ended p-retry', () => Promise.reject(END_OF_RETRIES), STORING],
     ['an operation without a hold', besideStep, { onCrash: 'retry' }],
   ])('is silent about %s', async (_what, pay, options) => {
     expect(await reported(pay, options)).toEqual([])
@@ -97,6 +100,18 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
       ).catch(({ message }) => message)
     expect([await s.world.run(pay()), await s.world.run(pay())]).toEqual(['out of stock', 'no'])
     expect(named('refused-in-doubt')).toMatchObject([{ reason: 'unreadable' }])
+  })
+
+  test('does not end the lease of a late success by asking: its owner may still complete (V7)', async () => {
+    const s = await stage(backend)
+    const { store, onEvent, client, events } = s.actor()
+    const job = work()
+    const call = withIdempotency({ ...HELD, store, onEvent, key: 'p1' }, job.run)
+    await s.world.run(job.begun)
+    await client.suspend(LEASE)
+    job.finish('yes')
+    await s.world.run(call)
+    expect(events.map(({ event }) => event)).toEqual(['started', 'completed'])
   })
 
   test('prints a line without onEvent', async () => {
