@@ -25,7 +25,7 @@ export interface OtelOptions {
 
 /** Of these, the duration is how long it was held; of the others, how long the step took. */
 const HELD: ReadonlySet<EventName> = new Set(['released', 'completed'])
-const FAILED = /^lost$|-failed$/
+const FAILED = /^(lost|refused-in-doubt)$|-failed$/
 
 /**
  * An `onEvent` that gives OpenTelemetry a span for each step that took time (`alonce once replayed`, from its start to its end),

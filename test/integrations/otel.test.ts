@@ -110,11 +110,12 @@ describe('spans', () => {
   test('what has failed has the status of an error, what was refused has not', () => {
     const onEvent = otelEvents()
     const common = { kind: 'once', store: 'memory', key: 'once/pay/x', durationMs: 1 } as const
-    for (const event of ['completion-failed', 'extend-failed', 'rejected', 'run-unprotected'] as const)
+    for (const event of ['completion-failed', 'extend-failed', 'refused-in-doubt', 'rejected', 'run-unprotected'] as const)
       onEvent({ event, ...common })
     expect(spans.getFinishedSpans().map(({ name, status }) => [name, status.code])).toEqual([
       ['alonce once completion-failed', SpanStatusCode.ERROR],
       ['alonce once extend-failed', SpanStatusCode.ERROR],
+      ['alonce once refused-in-doubt', SpanStatusCode.ERROR],
       ['alonce once rejected', SpanStatusCode.UNSET],
       ['alonce once run-unprotected', SpanStatusCode.UNSET],
     ])
