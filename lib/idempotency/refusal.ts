@@ -12,6 +12,9 @@ interface Refusing {
   readonly checkpoints: Checkpoints
 }
 
+/** Why a refusal may hide an effect. */
+export type Doubt = 'unknown' | 'unreadable' | 'still-running' | 'aborted' | false
+
 /** Whether it tells its caller that nothing was done. `otherwise` counts if the user's function fails. */
 export function isRefusal({ claim, handle }: Refusing, value: unknown, otherwise = true): boolean {
   // Not as a method: one that has lost its own object must fail.
@@ -34,15 +37,11 @@ export function reportIfInDoubt(attempt: Refusing, value: unknown): void {
   if (reason && isRefusal(attempt, value, false)) attempt.claim.report('refused-in-doubt', { reason })
 }
 
-/** `onError` has made it final, with or without a hold. Another attempt might charge again, so it stays so. */
-export function reportErrorInDoubt({ claim, checkpoints }: Refusing, error: unknown): void {
-  const reason = readable(() =>
-    comesOfAbort(unwrapped(error)) ? 'aborted' : checkpoints.hasUnreadable && !hasRun(error) && 'unreadable',
-  )
-  if (reason) claim.report('refused-in-doubt', { reason })
-}
+/** The same for an error that is to be final, with or without a hold. To be asked when it is thrown: its steps are awaited after that. */
+export const doubtOfError = (attempt: Refusing, error: unknown): Doubt =>
+  readable(() => (comesOfAbort(unwrapped(error)) ? 'aborted' : !hasRun(error) && doubtOf(attempt))) ?? false
 
-function doubtOf({ claim, checkpoints }: Refusing): string | false {
+function doubtOf({ claim, checkpoints }: Refusing): Doubt {
   if (checkpoints.unknown.values().some((error) => !statusesOf(error).includes(DECLINED))) return 'unknown'
   if (checkpoints.hasUnreadable) return 'unreadable'
   // Without a look at the clocks, which would end a lease that its owner may still complete (V7).

@@ -23,8 +23,17 @@ const besideStep: Pay = async ({ checkpoint }) => {
 
 const afterTimeout: Pay = (_, { world }) => sleep(world.client().timer, 2000).then(() => 'no')
 
+const declined = () => Promise.reject(new Error('declined'))
 const timedOut: Pay = () => Promise.reject(new DOMException('no answer', 'TimeoutError'))
 const wrappedAbort: Pay = () => Promise.reject(new Error('fetch failed', { cause: new DOMException('', 'AbortError') }))
+
+/** The function gives up waiting, and the charge goes through. */
+const impatient: Pay = ({ checkpoint }, { world }) => {
+  const charge = checkpoint('charge', () => sleep(world.client().timer, 100).then(() => 'charged'))
+  return Promise.race([charge, Promise.reject(new Error('took too long'))])
+}
+
+const failedAfterTimeout: Pay = (operation, s) => afterTimeout(operation, s).then(() => Promise.reject(new Error('cancelled')))
 
 const booked =
   (answer: string): Pay =>
@@ -39,7 +48,7 @@ const bookedBesideStep: Pay = async ({ checkpoint, transact }) => {
   return charge.then(() => 'no')
 }
 
-const bookedAndThrown: Pay = (operation, s) => booked('no')(operation, s).then(() => Promise.reject(new Error('declined')))
+const bookedAndThrown: Pay = (operation, s) => booked('no')(operation, s).then(declined)
 
 describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
   /** The reasons that two payments were reported with. Each must have stored what its function has said. */
@@ -60,6 +69,9 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     ['after the signal has aborted', afterTimeout, { timeoutMs: 1000 }, 'aborted'],
     ['that is a stored time-out', timedOut, STORING, 'aborted'],
     ['that is a stored abort within a client’s error', wrappedAbort, STORING, 'aborted'],
+    ['that is thrown beside a step', impatient, STORING, 'still-running'],
+    ['that is thrown beside a step, under a hold', impatient, { onError: 'store' }, 'still-running'],
+    ['that is thrown after the signal has aborted', failedAfterTimeout, { ...STORING, timeoutMs: 1000 }, 'aborted'],
   ])('tells of each refusal %s', async (_when, pay, options, reason) => {
     expect(await reported(pay, options)).toEqual([`p1 ${reason}`, `p2 ${reason}`])
   })
@@ -69,7 +81,9 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     ['a refusal that a step has returned', (({ checkpoint }) => checkpoint('charge', () => 'no')) as Pay, {}],
     ['a step’s error that onError calls final', catchAll('no'), { onError: 'store' }],
     ['a step’s 402', catchAll('no', { statusCode: 402 }), {}],
-    ['a stored decline', () => Promise.reject(new Error('declined')), STORING],
+    ['a stored decline', declined, STORING],
+    ['a stored decline of a step', ({ checkpoint }: Operation) => checkpoint('charge', declined), STORING],
+    ['a stored decline of a step, under a hold', ({ checkpoint }: Operation) => checkpoint('charge', declined), { onError: 'store' }],
     ['a stored decline that has ended p-retry', () => Promise.reject(END_OF_RETRIES), STORING],
     ['an operation without a hold', besideStep, { onCrash: 'retry' }],
   ])('is silent about %s', async (_what, pay, options) => {
@@ -100,6 +114,20 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
       ).catch(({ message }) => message)
     expect([await s.world.run(pay()), await s.world.run(pay())]).toEqual(['out of stock', 'no'])
     expect(named('refused-in-doubt')).toMatchObject([{ reason: 'unreadable' }])
+  })
+
+  test.each([
+    ['a time-out of its look-up', new DOMException('no answer', 'TimeoutError'), ['aborted']],
+    ['a decline', new Error('declined'), []],
+  ])('of a reconcile function that makes %s final', async (_what, error, expected) => {
+    const s = await stage(backend)
+    const { store, onEvent, named } = s.actor()
+    const options = { ...HELD, store, onEvent, key: 'p1', onCrash: { reconcile: () => ({ error }) } }
+    const pay = () => withIdempotency(options, () => 'yes').catch(String)
+    await s.world.run(withIdempotency({ ...options, onError: () => 'hold' }, declined).catch(String))
+    await s.world.advance(2 * LEASE)
+    expect(await s.world.run(pay())).toBe(String(error))
+    expect(named('refused-in-doubt').map(({ reason }) => reason)).toEqual(expected)
   })
 
   test('does not end the lease of a late success by asking: its owner may still complete (V7)', async () => {
