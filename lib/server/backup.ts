@@ -50,7 +50,7 @@ function pointInTime({ node, machine }: Member): Promise<{ head: BackupHead; pie
   return new Promise((resolve, reject) =>
     node.read((read) => {
       if (read.outcome !== 'ready') return reject(failureError('The server', { outcome: 'not-leader' }, false))
-      const aheadMs = Math.max(0, Math.ceil((read.time?.latest ?? machine.timeMs) - systemClock.wall()))
+      const aheadMs = Math.max(0, Math.ceil((read.time?.latest ?? node.timeMs) - systemClock.wall()))
       const head = { clusterId: node.group.clusterId, index: read.index, timeMs: machine.timeMs, aheadMs, wallMs }
       resolve({ head: { ...head, version: node.version, records: machine.size }, pieces: machine.snapshot() })
     }),

@@ -205,6 +205,11 @@ export class RaftNode {
     return this.#state.version
   }
 
+  /** The cluster time as this member counts it. Unlike what a leader tells with a read, it is no bound. */
+  get timeMs(): number {
+    return this.#time.ms
+  }
+
   /** For how long a write has been under way. */
   get stalledMs(): number {
     return this.#room.writer.stalledTicks * this.#settings.tickMs

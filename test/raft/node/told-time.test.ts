@@ -1,5 +1,7 @@
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import type { ToldTime } from '../../../lib/raft/node/cluster-time.ts'
+import { backupOf } from '../../../lib/server/backup.ts'
+import type { Member } from '../../../lib/server/service.ts'
 import { Cluster, threeMembers } from './cluster.ts'
 
 async function timeOf(cluster: Cluster, id: number): Promise<ToldTime | undefined> {
@@ -33,6 +35,17 @@ describe('the time that is told', () => {
     expect(earliest).toBe(stamp)
     expect(latest - stamp).toBeGreaterThanOrEqual(0)
     expect(latest - stamp).toBeLessThan(10)
+  })
+
+  test('a follower’s backup notes the running time too: a restore must not begin before what holders were told', async () => {
+    using _ = vi.spyOn(Date, 'now').mockReturnValue(0)
+    const { cluster, lead, followers } = await threeMembers()
+    const machine = { timeMs: await stampOf(cluster, lead), snapshot: () => [] }
+    await cluster.run(3000)
+    const head = backupOf({ node: cluster.node(followers[0] as number), machine } as unknown as Member).next()
+    const { earliest } = (await timeOf(cluster, lead)) as ToldTime
+    await cluster.run(100)
+    expect(Number(/"aheadMs":(\d+)/.exec(String((await head).value))?.[1])).toBeCloseTo(earliest, -2)
   })
 
   test.each([40, 20])('R5 that of a paused leader holds for a successor that was not paused (steps of %i ms)', async (ms) => {
