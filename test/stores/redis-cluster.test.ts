@@ -1,7 +1,9 @@
 import { Cluster, Redis } from 'ioredis'
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { diagnose } from '../../lib/cli/rows/doctor.ts'
-import { withIdempotency } from '../../lib/index.ts'
+import { acquireLock, tryAcquireLock, withIdempotency } from '../../lib/index.ts'
+import type { RecordKey } from '../../lib/records/record.ts'
+import type { Runtime } from '../../lib/runtime.ts'
 import { notInstalled } from '../../lib/stores/clients/connected.ts'
 import { withIoredis, withNodeRedis } from '../../lib/stores/clients/redis.ts'
 import { quorumStore } from '../../lib/stores/quorum/store.ts'
@@ -13,6 +15,7 @@ import { type Server, startRedis } from '../../scripts/servers.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { PATIENT } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
+import { World } from '../support/world.ts'
 
 const missing = serverMissing('redis')
 if (missing) test.skip(`Redis Cluster (${missing})`, () => undefined)
@@ -74,22 +77,50 @@ test.skipIf(missing)('the Cluster of ioredis spreads records over its primaries,
   for (const { admin } of [first, second]) expect(await admin.keys('spread:*')).not.toEqual([])
 })
 
-test.skipIf(missing)(
-  'V5 no moment is past for who has asked a fast primary, and to come for who has asked a slow one',
-  async () => {
-    await clusterStore('clocks:')
-    const client = new Cluster([first.server.url], { slotsRefreshTimeout: PATIENT.requestTimeoutMs })
-    onTestFinished(() => client.disconnect())
-    const rows = redisRows({ client, prefix: 'clocks:' })
-    const call = client.call.bind(client) as (...args: unknown[]) => Promise<unknown[]>
+/** The primaries tell the world's time, but that of the lock `fast` is a second ahead. That one does not answer while `isCut`. */
+function skewed(world: World, isCut: () => boolean): Cluster {
+  const client = new Cluster([first.server.url], { slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+  onTestFinished(() => client.disconnect())
+  const call = client.call.bind(client) as (...args: string[]) => Promise<unknown[]>
+  const told = async (...args: string[]) => {
+    const isFast = args[3]?.includes('fast')
+    if (isCut() && isFast) throw new Error('CLUSTERDOWN')
     // The script tells the time in its answer's second place.
-    const ahead = async (...args: unknown[]) => call(...args).then((answer) => answer.with(1, Number(answer[1]) + 990))
-    using asked = vi.spyOn(client, 'call').mockImplementationOnce(ahead)
-    const [contender, holder] = [await rows.load('on a fast one'), await rows.load('on a slow one')]
-    expect(asked).toHaveBeenCalledTimes(2)
-    expect(contender.now.earliest).toBeLessThanOrEqual(holder.now.latest)
-  },
-)
+    return (await world.track(call(...args))).with(1, world.now + (isFast ? 1000 : 0))
+  }
+  return Object.assign(client, { call: told })
+}
+
+test.skipIf(missing).each<[string, (client: Cluster, runtime: Runtime) => Store]>([
+  ['alone', (client, runtime) => redisStore({ client, runtime, prefix: 'clocks:' })],
+  [
+    'in a quorum',
+    (client, runtime) =>
+      quorumStore(
+        ['a:', 'b:', 'c:'].map((prefix) => redisRows({ client, prefix })),
+        { runtime },
+      ),
+  ],
+])('V5 a lease of 3 seconds has one holder, who counts by a primary that is a second behind: %s', async (_where, storeOn) => {
+  await clusterStore('clocks:')
+  const world = new World()
+  // The servers refuse a write that is late by their real clocks.
+  world.now = Date.now() + 3_600_000
+  let isCut = false
+  const connect = (cut: () => boolean) => ({ store: storeOn(skewed(world, cut), world.client()), key: 'fast', leaseMs: 3000 })
+  const [holder, contender] = [connect(() => isCut), connect(() => false)]
+  const lock = await world.run(acquireLock({ ...holder, onEvent: () => undefined }))
+  const askSlow = () => world.run(holder.store.read('slow' as RecordKey))
+  await askSlow()
+  await world.advance(10_000)
+  expect(lock.remainingMs()).toBeGreaterThan(0)
+  isCut = true
+  while (!(await world.run(tryAcquireLock(contender)))) {
+    await askSlow()
+    await world.advance(100)
+  }
+  expect(lock.remainingMs()).toBe(0)
+})
 
 test.skipIf(missing).each([false, true])(
   'V1 a cluster votes in a quorum without guards; pipelining: %s',
