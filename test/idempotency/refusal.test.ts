@@ -83,7 +83,11 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     ['a step’s 402', catchAll('no', { statusCode: 402 }), {}],
     ['a stored decline', declined, STORING],
     ['a stored decline of a step', ({ checkpoint }: Operation) => checkpoint('charge', declined), STORING],
-    ['a stored decline of a step, under a hold', ({ checkpoint }: Operation) => checkpoint('charge', declined), { onError: 'store' }],
+    [
+      'a stored decline of a step, under a hold',
+      ({ checkpoint }: Operation) => checkpoint('charge', declined),
+      { onError: 'store' },
+    ],
     ['a stored decline that has ended p-retry', () => Promise.reject(END_OF_RETRIES), STORING],
     ['an operation without a hold', besideStep, { onCrash: 'retry' }],
   ])('is silent about %s', async (_what, pay, options) => {
