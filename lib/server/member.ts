@@ -1,4 +1,6 @@
 import { hostname } from 'node:os'
+import { claimFolder } from '../raft/group/folder.ts'
+import { randomId } from '../raft/group/record.ts'
 import { nodeDisk } from '../raft/log/disk.ts'
 import { lockFolder } from '../raft/log/folder.ts'
 import { type MemberNode, type MemberOptions, openMember } from '../raft/node/member.ts'
@@ -41,6 +43,18 @@ export async function openFolder(
     return { node, close: () => node.stop().finally(() => lock?.release()) }
   } catch (error) {
     await lock?.release()
+    throw folderError(data, error)
+  }
+}
+
+/** For a restore, before it reads its backup. If that fails, a server on the folder would begin without records. @throws AlonceError */
+export async function reserveFolder({ data, name }: ServerSettings): Promise<void> {
+  try {
+    const disk = await nodeDisk(data)
+    const lock = await lockFolder(data)
+    const fresh = { name: name ?? hostname(), diskId: randomId(OFFLINE.random), isRestored: true }
+    await claimFolder(disk, { name, fresh }).finally(() => lock.release())
+  } catch (error) {
     throw folderError(data, error)
   }
 }

@@ -4,7 +4,7 @@ import { nodeSettings } from '../raft/node/options.ts'
 import { systemClock } from '../runtime.ts'
 import { addressesAt } from './addresses.ts'
 import { checkBackup, stateIn } from './backup.ts'
-import { openFolder } from './member.ts'
+import { openFolder, reserveFolder } from './member.ts'
 import type { ServerSettings } from './options.ts'
 import { RecordMachine } from './state/machine.ts'
 
@@ -24,6 +24,7 @@ const LEAP = 2 ** 32
 
 /** Founds a new cluster in an empty folder, with the records of a backup. @throws AlonceError */
 export async function restoreBackup(path: string, settings: ServerSettings): Promise<Restored> {
+  await reserveFolder(settings)
   const { index, timeMs, aheadMs = 0, wallMs: asOfMs, version, clusterId: restoredFrom } = await checkBackup(path)
   if (version > nodeSettings({}).version)
     throw new AlonceError('STORE_SCHEMA', `${path} was written by a newer release. Restore it with that one.`)

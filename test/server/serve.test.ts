@@ -7,6 +7,7 @@ import { describe, expect, test } from 'vitest'
 import { acquireLock, tryAcquireLock, withIdempotency, withLock } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { checkBackup } from '../../lib/server/backup.ts'
+import { startRaftNode } from '../../lib/server/index.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
 import { pay } from './cluster.ts'
 import { alonce, killed, newFolder, SECRET, serving } from './running.ts'
@@ -121,6 +122,14 @@ test('backup and restore: results are replayed, nothing is granted at first, and
   const { status, out } = await alonce(['status', '--store', restored.url, '--json'])
   expect(status).toBe(1)
   expect(JSON.parse(out)).toMatchObject({ status: 'recovering', appliedIndex: expect.toSatisfy((index) => index > 2 ** 32) })
+})
+
+test.each(['missing', 'damaged'])('after the restore of a %s file no server starts: it would run all duplicates', async (how) => {
+  const [file, data] = [join(newFolder(), 'backup'), newFolder()]
+  if (how === 'damaged') writeFileSync(file, 'alonce backup 1\n')
+  expect((await alonce(['restore', file, '--data', data])).err).toContain(file)
+  const started = startRaftNode({ data, listen: '127.0.0.1:0' }).then((node) => node[Symbol.asyncDispose]())
+  await expect(started).rejects.toThrow('A restore or a recovery of this folder did not finish')
 })
 
 test('a cluster whose first clock was ahead is restored at no earlier time than its holders were told', async () => {

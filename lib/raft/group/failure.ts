@@ -34,7 +34,7 @@ export const identityMissing = (file: string): MemberFailure =>
 export const restoreUnfinished = (): MemberFailure =>
   new MemberFailure(
     'RESTORE_UNFINISHED',
-    'A restore or a recovery of this folder did not finish. Run the same command again: alonce restore, or alonce recover.',
+    'A restore or a recovery of this folder did not finish. Run the same command again: alonce restore, or alonce recover. To begin without records, take another folder.',
   )
 
 export const clusterExists = (clusterId: string): MemberFailure =>
