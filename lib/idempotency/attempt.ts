@@ -13,7 +13,7 @@ import { type Completed, Completion } from './completion.ts'
 import { handleOf } from './handle.ts'
 import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
-import { type Doubt, doubtOfError, isRefusal, reportIfInDoubt } from './refusal.ts'
+import { isRefusal, reportErrorInDoubt, reportIfInDoubt } from './refusal.ts'
 import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
 import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
 import {
@@ -230,13 +230,12 @@ export class Attempt {
 
   async #fail(error: unknown): Promise<void> {
     const policy = this.#judge(error)
-    const doubt = policy === 'store' && doubtOfError(this, error)
     if (policy === 'hold') this.isInDoubt = true
     const transacted = await this.afterTransaction(true)
     // What the caller's own transaction has completed stays as it is, whatever is sent.
     const isOpen = !transacted || (transacted.outcome === 'completed' && transacted.within)
     let isTrue = true
-    if (isOpen && policy === 'store') isTrue = await this.#storeError(error, doubt)
+    if (isOpen && policy === 'store') isTrue = await this.#storeError(error)
     // After it, a transaction that is still on its way is refused.
     else if (isOpen || transacted.outcome === 'uncertain') await this.#abandon(undefined, errorName(error))
     if (isTrue && !(await this.#wouldMislead(error, policy))) return
@@ -262,16 +261,14 @@ export class Attempt {
   /** The error is final, whatever the policy, unless a newer attempt or a transaction came first. @throws as `complete` */
   failForGood(error: unknown): Promise<CallDecision> {
     return this.#endBy(async () => {
-      const doubt = doubtOfError(this, error)
       const transacted = await this.afterTransaction(true)
-      if ((await this.#sendError(error, doubt)) && !transacted) return { kind: 'rethrow', error }
+      if ((await this.#sendError(error)) && !transacted) return { kind: 'rethrow', error }
       return { kind: 'replay', value: await successorsOutcome(this.claim, { cause: error }) }
     })
   }
 
   /** Resolves to whether it is the last word. If the store has not taken it, another attempt may pay, or has paid. */
-  async #sendError(error: unknown, reason: Doubt): Promise<boolean> {
-    if (reason) this.claim.report('refused-in-doubt', { reason })
+  async #sendError(error: unknown): Promise<boolean> {
     const { maxResultBytes } = this.claim.call.plan.store.capabilities
     const outcome = await this.#store(storedError(error, maxResultBytes), this.claim.startTiming())
     // A mistake says that the function has run, which an operation around this one must hear.
@@ -279,13 +276,14 @@ export class Attempt {
   }
 
   /** Resolves to false if it was sent, and is not the last word. */
-  async #storeError(error: unknown, doubt: Doubt): Promise<boolean> {
+  async #storeError(error: unknown): Promise<boolean> {
     if (!(await this.checkpoints.settle())) this.isInDoubt = true
     if (this.#mustStayHeld()) {
       this.#leave('unknown')
       return true
     }
-    return this.#sendError(error, doubt).catch(() => false)
+    reportErrorInDoubt(this, error)
+    return this.#sendError(error).catch(() => false)
   }
 
   /** For a function that was never called. Gives the record back, but not one that was held: `reconcile` spoke of a retry now. Never throws. */

@@ -206,9 +206,10 @@ class RedisRows implements Rows {
     return { ...told, row: found ? rowIn(String(found)) : undefined }
   }
 
-  /** A holder may count by another primary's clock than who takes over: that one waits until the slowest has come so far, too. */
+  /** The store counts by the primary that has answered last. So its time must hold that of any other, which may be ahead or behind. */
   #timeOf(nowMs: number): Seen['now'] {
-    return { earliest: 'nodes' in this.#client ? nowMs - CLUSTER_SKEW_MS : nowMs, latest: nowMs }
+    const skewMs = 'nodes' in this.#client ? CLUSTER_SKEW_MS : 0
+    return { earliest: nowMs - skewMs, latest: nowMs + skewMs }
   }
 
   /**

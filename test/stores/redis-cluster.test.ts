@@ -1,17 +1,20 @@
+import { join } from 'node:path'
 import { Cluster, Redis } from 'ioredis'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { diagnose } from '../../lib/cli/rows/doctor.ts'
-import { acquireLock, tryAcquireLock, withIdempotency } from '../../lib/index.ts'
+import { type AlonceEvent, acquireLock, tryAcquireLock, withIdempotency } from '../../lib/index.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
-import type { Runtime } from '../../lib/runtime.ts'
+import { type Runtime, sleep } from '../../lib/runtime.ts'
 import { notInstalled } from '../../lib/stores/clients/connected.ts'
 import { withIoredis, withNodeRedis } from '../../lib/stores/clients/redis.ts'
 import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows, redisStore } from '../../lib/stores/redis.ts'
+import { SWAP } from '../../lib/stores/redis-scripts.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
 import { type Server, startRedis } from '../../scripts/servers.ts'
+import { alonce, newFolder } from '../server/running.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { PATIENT } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
@@ -77,9 +80,8 @@ test.skipIf(missing)('the Cluster of ioredis spreads records over its primaries,
   for (const { admin } of [first, second]) expect(await admin.keys('spread:*')).not.toEqual([])
 })
 
-/** The primaries tell the world's time, but that of the lock `fast` is a second ahead. That one does not answer while `isCut`. */
-function skewed(world: World, isCut: () => boolean): Cluster {
-  const client = new Cluster([first.server.url], { slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+/** The primaries tell the world's time, but that of the keys with `fast` is a second ahead. That one does not answer while `isCut`. */
+function skewed<C extends Cluster | Redis>(client: C, world: World, isCut: () => boolean = () => false): C {
   onTestFinished(() => client.disconnect())
   const call = client.call.bind(client) as (...args: string[]) => Promise<unknown[]>
   const told = async (...args: string[]) => {
@@ -91,35 +93,78 @@ function skewed(world: World, isCut: () => boolean): Cluster {
   return Object.assign(client, { call: told })
 }
 
-test.skipIf(missing).each<[string, (client: Cluster, runtime: Runtime) => Store]>([
-  ['alone', (client, runtime) => redisStore({ client, runtime, prefix: 'clocks:' })],
-  [
-    'in a quorum',
-    (client, runtime) =>
-      quorumStore(
-        ['a:', 'b:', 'c:'].map((prefix) => redisRows({ client, prefix })),
-        { runtime },
-      ),
-  ],
-])('V5 a lease of 3 seconds has one holder, who counts by a primary that is a second behind: %s', async (_where, storeOn) => {
+const newCluster = (): Cluster => new Cluster([first.server.url], { slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+
+async function skewedWorld(): Promise<World> {
   await clusterStore('clocks:')
-  const world = new World()
   // The servers refuse a write that is late by their real clocks.
-  world.now = Date.now() + 3_600_000
-  let isCut = false
-  const connect = (cut: () => boolean) => ({ store: storeOn(skewed(world, cut), world.client()), key: 'fast', leaseMs: 3000 })
-  const [holder, contender] = [connect(() => isCut), connect(() => false)]
-  const lock = await world.run(acquireLock({ ...holder, onEvent: () => undefined }))
-  const askSlow = () => world.run(holder.store.read('slow' as RecordKey))
-  await askSlow()
-  await world.advance(10_000)
-  expect(lock.remainingMs()).toBeGreaterThan(0)
-  isCut = true
-  while (!(await world.run(tryAcquireLock(contender)))) {
+  return Object.assign(new World(), { now: Date.now() + 3_600_000 })
+}
+
+/** The tag puts all keys on the first primary. */
+const alone = (client: Cluster | Redis, runtime: Runtime): Store => redisStore({ client, runtime, prefix: '{b}clocks:' })
+const inQuorum = (client: Cluster | Redis, runtime: Runtime): Store =>
+  quorumStore(
+    ['a:', 'b:', 'c:'].map((prefix) => redisRows({ client, prefix })),
+    { runtime },
+  )
+
+test.skipIf(missing).each([
+  ['a client of the cluster', alone, newCluster],
+  ['a quorum', inQuorum, newCluster],
+  ['a client of one primary, as alonce run', alone, () => new Redis(first.server.url)],
+])(
+  'V5 a lease of 3 seconds, counted by a primary that is a second behind, is not taken early by %s',
+  async (who, storeOn, newClient) => {
+    const world = await skewedWorld()
+    let isCut = false
+    const options = { key: `fast ${who}`, leaseMs: 3000, onEvent: () => undefined }
+    const holder = storeOn(
+      skewed(newCluster(), world, () => isCut),
+      world.client(),
+    )
+    const contender = storeOn(skewed(newClient(), world), world.client())
+    const lock = await world.run(acquireLock({ ...options, store: holder }))
+    const askSlow = () => world.run(holder.read('slow' as RecordKey))
     await askSlow()
-    await world.advance(100)
-  }
-  expect(lock.remainingMs()).toBe(0)
+    await world.advance(10_000)
+    expect(lock.remainingMs()).toBeGreaterThan(0)
+    isCut = true
+    while (!(await world.run(tryAcquireLock({ ...options, store: contender })))) {
+      await askSlow()
+      await world.advance(100)
+    }
+    expect(lock.remainingMs()).toBe(0)
+  },
+)
+
+test.skipIf(missing)(
+  'a result is not late for a fast primary, though the answers of a slow one overtake all of its own',
+  async () => {
+    const world = await skewedWorld()
+    const [client, runtime] = [skewed(newCluster(), world), world.client()]
+    const call = client.call as (...args: string[]) => Promise<unknown>
+    const store = alone(client, runtime)
+    const onItsWay = async (...args: string[]) => {
+      if (!args[3]?.includes('fast')) return call(...args)
+      await sleep(runtime.timer, 400)
+      await store.read('slow' as RecordKey)
+      // The script of a write compares its fourth argument with the server's real clock: it gets the verdict of the world's.
+      const isLate = args[1] === SWAP && Number(args[7]) < world.now + 1000
+      return call(...(isLate ? args.with(7, '0') : args))
+    }
+    const events: string[] = []
+    const options = { store, operation: 'fast', key: 'p1', onEvent: ({ event }: AlonceEvent) => events.push(event) }
+    await world.run(withIdempotency(options, () => Object.assign(client, { call: onItsWay }) && store.read('slow' as RecordKey)))
+    expect(events).toEqual(['started', 'completed'])
+  },
+)
+
+test.skipIf(missing)('alonce admit refuses to copy one shard of a member for all of it', async () => {
+  await clusterStore('admit:')
+  const files = [1, 2].map(() => `sqlite:${join(newFolder(), 'member.db')}`)
+  const { status, err } = await alonce(['admit', '--yes', '--store', `quorum: ${first.server.url} ${files.join(' ')}`])
+  expect([status, err]).toEqual([2, expect.stringContaining('Member 1 is a Redis Cluster')])
 })
 
 test.skipIf(missing).each([false, true])(

@@ -9,7 +9,7 @@ import { World } from '../support/world.ts'
 interface Clocks {
   /** Of the shard that has the lock. */
   readonly aheadMs: number
-  /** By how much the rows set `now.earliest` back. */
+  /** By how much the rows widen `now` at both ends. */
   readonly toldMs: number
   readonly leaseMs: number
 }
@@ -18,7 +18,10 @@ interface Clocks {
 async function hasTwoHolders({ aheadMs, toldMs, leaseMs }: Clocks): Promise<boolean> {
   const world = new World()
   const [fast, slow] = [new MemoryRows(() => world.now + aheadMs), new MemoryRows(() => world.now)]
-  const told = <A extends Seen>(seen: A): A => ({ ...seen, now: { ...seen.now, earliest: seen.now.earliest - toldMs } })
+  const told = <A extends Seen>(seen: A): A => ({
+    ...seen,
+    now: { earliest: seen.now.earliest - toldMs, latest: seen.now.latest + toldMs },
+  })
   const connect = (isCut: () => boolean) => {
     const shardOf = (key: string) => (key === 'other' ? slow : fast)
     const reach = async (key: string) =>

@@ -6,14 +6,14 @@ type Redis = Extract<Database, { readonly kind: 'redis' }>
 /** Nearly everything comes from `INFO`: hosted servers refuse `CONFIG`, but for what it alone can tell. */
 export async function redisFindings(redis: Redis): Promise<readonly Finding[]> {
   const { client } = redis
-  const info = infoOf(String(await client.sendCommand(['INFO'])))
+  const info = await serverInfo(redis)
   const setting = (name: string): Promise<string | undefined> =>
     client.sendCommand(['CONFIG', 'GET', name]).then(settingIn, ifRefused(undefined))
   const fsync = await setting('appendfsync')
   const all = [server(info), durability(info, fsync, await setting('no-appendfsync-on-rewrite')), eviction(info), replicas(info)]
   if ((await setting('replica-read-only')) === 'no') all.push(writableReplica(info))
   if (isFrom(info, '8.2') && Number(await setting('io-threads')) > 1) all.push(THREADS)
-  if (info.get('cluster_enabled') === '1' && !(await isOnlyShard(redis))) all.push(SHARD)
+  if (await isShard(redis, info)) all.push(SHARD)
   return [...all, ...fullMemory(info), ...(await defaultUser(redis, info)), ...(await permissions(redis))]
 }
 
@@ -35,8 +35,13 @@ const ifRefused =
 const isFrom = (info: Info, version: string): boolean =>
   (info.get('redis_version') ?? '').localeCompare(version, 'en', { numeric: true }) >= 0
 
-const isOnlyShard = async ({ client }: Redis): Promise<boolean> =>
-  infoOf(await client.sendCommand(['CLUSTER', 'INFO']).then(String, ifRefused(''))).get('cluster_size') === '1'
+const serverInfo = async ({ client }: Redis): Promise<Info> => infoOf(String(await client.sendCommand(['INFO'])))
+
+/** Whether other primaries may have records that this one does not list. */
+export async function isShard(redis: Redis, info?: Info): Promise<boolean> {
+  if ((info ?? (await serverInfo(redis))).get('cluster_enabled') !== '1') return false
+  return infoOf(await redis.client.sendCommand(['CLUSTER', 'INFO']).then(String, ifRefused(''))).get('cluster_size') !== '1'
+}
 
 const SHARD: Finding = {
   check: 'redis.cluster',

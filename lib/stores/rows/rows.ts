@@ -97,7 +97,7 @@ export interface Guard extends GuardKey {
 export interface Seen {
   /** What is there now: after a refused swap the row that was in the way, never an older one. */
   readonly row: Row | undefined
-  /** The database's own clock, in epoch milliseconds, at some time during the call. With shards, `earliest` is what all have reached. */
+  /** The database's own clock, in epoch milliseconds, at some time during the call. With shards, it holds the clocks of all. */
   readonly now: Interval
   /** Empty if the guard's row is not there. `undefined`: there was no look for one. */
   readonly guardBody?: string | undefined
