@@ -269,6 +269,7 @@ export class Attempt {
 
   /** Resolves to whether it is the last word. If the store has not taken it, another attempt may pay, or has paid. */
   async #sendError(error: unknown): Promise<boolean> {
+    reportErrorInDoubt(this, error)
     const { maxResultBytes } = this.claim.call.plan.store.capabilities
     const outcome = await this.#store(storedError(error, maxResultBytes), this.claim.startTiming())
     // A mistake says that the function has run, which an operation around this one must hear.
@@ -282,7 +283,6 @@ export class Attempt {
       this.#leave('unknown')
       return true
     }
-    reportErrorInDoubt(this, error)
     return this.#sendError(error).catch(() => false)
   }
 

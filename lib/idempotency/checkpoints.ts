@@ -31,6 +31,8 @@ export class Checkpoints {
   readonly unknown: Map<string, unknown> = new Map()
   /** A step has run in an earlier attempt, and the function has got an error in place of its value. */
   hasUnreadable = false
+  /** A function has ended before its step, so its outcome does not tell of that. */
+  wasLeftBehind = false
   readonly #claim: Claim
   readonly #judge: Claim['policyFor']
   /** What is stored, by earlier attempts or by this one. */
@@ -105,7 +107,10 @@ export class Checkpoints {
     this.#own.set(name, run)
     // What has failed for certain may be tried again in this attempt.
     const ended = run.catch((error) => hasRun(error) || this.unknown.has(name) || this.#own.delete(name))
-    const step: Promise<unknown> = ended.then(() => this.#underWay.delete(step))
+    const step: Promise<unknown> = ended.then(() => {
+      this.wasLeftBehind ||= this.#state === 'closing' || underLock?.isWaiting === true
+      this.#underWay.delete(step)
+    })
     this.#underWay.add(step)
     underLock?.add(owner, id, Promise.race([over, ended]))
     keepOpenForStep(owner, step)

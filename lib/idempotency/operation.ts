@@ -108,8 +108,8 @@ function running(): AsyncLocalStorage<Running> {
 }
 
 /**
- * The operation that the calling code runs in. Call it first in the function that Alonce itself calls, and keep the handle: a queue, a
- * limiter, a callback of a pool or a promise of Bluebird may run code in the context of another call,
+ * The operation that the calling code runs in. Call it first in the function that you make idempotent, and keep the handle: a queue, a
+ * limiter, a callback of a pool or of another lock library, or a promise of Bluebird may run code in the context of another call,
  * where it would find that one's downstream keys.
  *
  * @throws AlonceError `CONFIG_INVALID` when there is none, or its function has ended; not if that has returned a `Response` or a

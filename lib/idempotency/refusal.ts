@@ -12,9 +12,6 @@ interface Refusing {
   readonly checkpoints: Checkpoints
 }
 
-/** Why a refusal may hide an effect. */
-export type Doubt = 'unknown' | 'unreadable' | 'still-running' | 'aborted' | false
-
 /** Whether it tells its caller that nothing was done. `otherwise` counts if the user's function fails. */
 export function isRefusal({ claim, handle }: Refusing, value: unknown, otherwise = true): boolean {
   // Not as a method: one that has lost its own object must fail.
@@ -25,8 +22,12 @@ export function isRefusal({ claim, handle }: Refusing, value: unknown, otherwise
 /** Payment Required: what providers say of a charge that they have not made. */
 export const DECLINED = 402
 
-export const statusesOf = (error: unknown): number[] =>
-  readable(() => [Object(error).status, Object(error).statusCode].map(Number)) ?? []
+/** ky and got have it in the error's `response`. */
+export const statusesOf = (thrown: unknown): number[] =>
+  readable(() => {
+    const error = Object(unwrapped(thrown))
+    return [error, Object(error.response)].flatMap(({ status, statusCode }) => [status, statusCode].map(Number))
+  }) ?? []
 
 /**
  * Under a hold, a catch-all may have made this refusal of a charge's time-out. It is stored all the same: the function may as well have
@@ -34,17 +35,20 @@ export const statusesOf = (error: unknown): number[] =>
  */
 export function reportIfInDoubt(attempt: Refusing, value: unknown): void {
   const reason = attempt.claim.call.plan.hold && doubtOf(attempt)
-  if (reason && isRefusal(attempt, value, false)) attempt.claim.report('refused-in-doubt', { reason })
+  if (reason && isRefusal(attempt, value)) attempt.claim.report('refused-in-doubt', { reason })
 }
 
-/** The same for an error that is to be final, with or without a hold. To be asked when it is thrown: its steps are awaited after that. */
-export const doubtOfError = (attempt: Refusing, error: unknown): Doubt =>
-  readable(() => (comesOfAbort(unwrapped(error)) ? 'aborted' : !hasRun(error) && doubtOf(attempt))) ?? false
+/** The same for an error that is to be final, with or without a hold. Another attempt might charge again, so it stays so. */
+export function reportErrorInDoubt(attempt: Refusing, error: unknown): void {
+  const reason = readable(() => (comesOfAbort(unwrapped(error)) ? 'aborted' : !hasRun(error) && doubtOf(attempt)))
+  if (reason) attempt.claim.report('refused-in-doubt', { reason })
+}
 
-function doubtOf({ claim, checkpoints }: Refusing): Doubt {
+function doubtOf({ claim, checkpoints }: Refusing): string | false {
   if (checkpoints.unknown.values().some((error) => !statusesOf(error).includes(DECLINED))) return 'unknown'
   if (checkpoints.hasUnreadable) return 'unreadable'
+  if (checkpoints.isAtWork || checkpoints.wasLeftBehind) return 'still-running'
   // Without a look at the clocks, which would end a lease that its owner may still complete (V7).
   const { end } = claim.lease
-  return checkpoints.isAtWork ? 'still-running' : end !== undefined && isEarly(end) && 'aborted'
+  return end !== undefined && isEarly(end) && 'aborted'
 }

@@ -200,9 +200,11 @@ function warnOfChange(name: string, value: unknown, holder: object): unknown {
   refuseHollow(name, value, holder)
   readable(() => {
     const given = Reflect.get(holder, name)
-    if (typeof given === typeof value || changing.has(nameOf(given))) return
+    // A query's result may be an array with a `count`.
+    const kind = Array.isArray(given) && Reflect.ownKeys(given).length > given.length + 1 ? 'a bare array' : typeof value
+    if (typeof given === kind || changing.has(nameOf(given))) return
     changing.add(nameOf(given))
-    emitWarning(`alonce: a step's ${nameOf(given)} comes back as ${typeof value} in a later attempt. Return plain JSON`)
+    emitWarning(`alonce: a step's ${nameOf(given)} comes back as ${kind} in a later attempt. Return plain JSON`)
   })
   return value
 }

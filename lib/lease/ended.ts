@@ -210,6 +210,8 @@ export interface Run {
 export interface LockSteps {
   /** Its function or its steps are still at work. */
   readonly isOpen: boolean
+  /** Its function has ended before its steps, or that of a lock around it. */
+  readonly isWaiting: boolean
   /** `within`: the ids of the steps around the new one. @throws LeaseEndedError when the lock's function has failed */
   admit(owner: string, within: readonly string[]): void
   /** `ended` never rejects. */

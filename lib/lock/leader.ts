@@ -65,7 +65,11 @@ export async function electLeader(options: ElectionOptions, handler: LeaderHandl
   callable('onLeading', handler?.onLeading ?? null, 'a function, in the second argument: electLeader(options, { onLeading })')
   callable('onLost', handler.onLost ?? undefined)
   const stray = handler.onLost ? undefined : strayHook(handler)
-  if (stray) throw configInvalid(stray, 'is never called. What is to stop a leader is called onLost.')
+  if (stray)
+    throw configInvalid(
+      stray,
+      'is never called. End the work by the signal of the lock: onLost tells only of a loss, not of a stop.',
+    )
   const { signal } = options
   const [request] = lockRequests({ ...lockSettings(options, 'electLeader'), waitMs: 0 }, options.key, undefined)
   // Not cut: others may take it for the leader's address.

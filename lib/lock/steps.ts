@@ -38,6 +38,10 @@ export class Steps implements LockSteps {
     return this.#underWay !== undefined
   }
 
+  get isWaiting(): boolean {
+    return this.isOpen && (this.#hasFailed || this.#outer?.isWaiting === true)
+  }
+
   /** After a success none is refused: a queue may start the next job from this context. */
   admit(owner: string, within: readonly string[]): void {
     if (this.#hasFailed && this.#isOf(owner) && ![...(this.#underWay?.values() ?? [])].some((id) => within.includes(id))) {

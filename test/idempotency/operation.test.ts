@@ -134,6 +134,14 @@ describe('the seam for middleware', () => {
     expect(warned.mock.calls).toEqual([[expect.stringContaining('PlainDate comes back as string')]])
   })
 
+  test('so is a query’s result that loses its count', async () => {
+    class Result extends Array {}
+    using warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    const { checkpoint } = running(await seam().begin()).handle
+    await checkpoint('debit', () => Object.defineProperty(new Result(), 'count', { value: 0 }))
+    expect(warned.mock.calls).toEqual([[expect.stringContaining('Result comes back as a bare array')]])
+  })
+
   test('nothing is shared between two attempts of one plan', async () => {
     const s = seam({ key: (id) => id as string })
     const one = running(await s.begin())

@@ -1,4 +1,4 @@
-import { type Operation, withIdempotency } from 'alonce'
+import { type Operation, withIdempotency, withLock } from 'alonce'
 import { describe, expect, test, vi } from 'vitest'
 import { sleep } from '../../lib/runtime.ts'
 import { LEASE, type Stage, stage, work } from '../scenarios/idempotency/stage.ts'
@@ -31,6 +31,24 @@ const wrappedAbort: Pay = () => Promise.reject(new Error('fetch failed', { cause
 const impatient: Pay = ({ checkpoint }, { world }) => {
   const charge = checkpoint('charge', () => sleep(world.client().timer, 100).then(() => 'charged'))
   return Promise.race([charge, Promise.reject(new Error('took too long'))])
+}
+
+const givenUp: Pay = (operation, s) => impatient(operation, s).catch(() => 'no')
+
+const locked =
+  (pay: Pay, key = 'account'): Pay =>
+  (operation, s) =>
+    withLock({ store: s.actor().store, key }, () => pay(operation, s))
+
+/** The outer lock's function gives up, while that of the inner one waits for its step. */
+const besideLock: Pay = async (operation, s) => {
+  const { promise: begun, resolve } = Promise.withResolvers<string>()
+  const charge: Pay = ({ checkpoint }) =>
+    checkpoint('charge', () => {
+      resolve('no')
+      return sleep(s.world.client().timer, 100).then(() => 'charged')
+    })
+  return Promise.race([begun, locked(charge, 'card')(operation, s)])
 }
 
 const failedAfterTimeout: Pay = (operation, s) => afterTimeout(operation, s).then(() => Promise.reject(new Error('cancelled')))
@@ -69,10 +87,15 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     ['after the signal has aborted', afterTimeout, { timeoutMs: 1000 }, 'aborted'],
     ['that is a stored time-out', timedOut, STORING, 'aborted'],
     ['that is a stored abort within a client’s error', wrappedAbort, STORING, 'aborted'],
+    ['beside a step that a lock waits for', locked(givenUp), {}, 'still-running'],
+    ['beside a step that an outer lock waits for', locked(besideLock), {}, 'still-running'],
+    ['that is thrown beside a step that a lock waits for', locked(impatient), STORING, 'still-running'],
+    ['that isRefusal fails on', catchAll('no'), { isRefusal: () => expect.unreachable() }, 'unknown'],
     ['that is thrown beside a step', impatient, STORING, 'still-running'],
     ['that is thrown beside a step, under a hold', impatient, { onError: 'store' }, 'still-running'],
     ['that is thrown after the signal has aborted', failedAfterTimeout, { ...STORING, timeoutMs: 1000 }, 'aborted'],
   ])('tells of each refusal %s', async (_when, pay, options, reason) => {
+    using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
     expect(await reported(pay, options)).toEqual([`p1 ${reason}`, `p2 ${reason}`])
   })
 
@@ -81,6 +104,15 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
     ['a refusal that a step has returned', (({ checkpoint }) => checkpoint('charge', () => 'no')) as Pay, {}],
     ['a step’s error that onError calls final', catchAll('no'), { onError: 'store' }],
     ['a step’s 402', catchAll('no', { statusCode: 402 }), {}],
+    ['a step’s 402 from ky', catchAll('no', { response: { status: 402 } }), {}],
+    ['a step’s 402 from got', catchAll('no', { response: { statusCode: 402 } }), {}],
+    [
+      'a step’s 402 that has ended p-retry',
+      catchAll('no', { ...END_OF_RETRIES, message: '', originalError: { message: '', status: 402 } }),
+      {},
+    ],
+    ['a refusal after a step under a lock', locked(({ checkpoint }) => checkpoint('charge', () => 'no')), {}],
+    ['a stored decline of a step under a lock', locked(({ checkpoint }) => checkpoint('charge', declined)), STORING],
     ['a stored decline', declined, STORING],
     ['a stored decline of a step', ({ checkpoint }: Operation) => checkpoint('charge', declined), STORING],
     [

@@ -1428,6 +1428,14 @@ test('isFinalStatus, where storeWhen gets the whole result, is told of, and noth
 test.each([
   ['stays held', { status: 404 }, 404, undefined, 409],
   ['stays held', { statusCode: 400 }, 400, undefined, 409],
+  ['stays held', { response: { status: 404 } }, 404, undefined, 409],
+  [
+    'stays held',
+    { name: 'AbortError', message: 'p-retry', originalError: { message: 'p-retry', status: 404 } },
+    404,
+    undefined,
+    409,
+  ],
   ['stays held though it is never stored', { status: 403 }, 403, undefined, 409],
   ['is stored if it is a refused payment', { statusCode: 402 }, 402, undefined, 402],
   ['is stored if the handler has chosen it', { status: 404 }, 400, undefined, 400],

@@ -1,7 +1,8 @@
+import { setImmediate } from 'node:timers/promises'
 import { Metrics } from '@aws-lambda-powertools/metrics'
 import { logMetrics } from '@aws-lambda-powertools/metrics/middleware'
 import middy from '@middy/core'
-import { currentLock, currentOperation } from 'alonce'
+import { type AlonceEvent, currentLock, currentOperation } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { aloncePlugin, idempotent, locked } from 'alonce/middy'
 import { describe, expect, test, vi } from 'vitest'
@@ -264,4 +265,14 @@ test('I32 an answer that a later `onError` has prepared is dropped with the erro
   expect(await call()).toBe('paid')
   slow.reject(new Error('declined'))
   expect(await first).toBe('OUTCOME_UNCERTAIN')
+})
+
+test('a refusal beside a step that locked() waits for is in doubt', async () => {
+  const reasons: unknown[] = []
+  const onEvent = ({ event, reason }: AlonceEvent) => event === 'refused-in-doubt' && reasons.push(reason)
+  const pay = middy(aloncePlugin({ timeoutEarlyInMillis: 0 }))
+    .use(idempotent({ ...once, onCrash: 'hold', isRefusal: (result) => result === 'no', onEvent }))
+    .use(locked(alone))
+    .handler((_event, { alonce }) => Promise.race([alonce.operation.checkpoint('charge', () => setImmediate('yes')), 'no']))
+  expect([await (pay as Callable)({ id: 'in doubt' }, {}), reasons]).toEqual(['no', ['still-running']])
 })
