@@ -160,6 +160,26 @@ test.skipIf(missing)(
   },
 )
 
+test.skipIf(missing).each([
+  [{}, 'sent again'],
+  [{ retryDelayOnFailover: 0 }, 'Connection is closed.'],
+])('docs/guides/redis.md: with %j, a command of a Cluster whose connection ends is: %s', async (options, expected) => {
+  await clusterStore('resent:')
+  const redisOptions = { autoResendUnfulfilledCommands: false }
+  const client = new Cluster([first.server.url], { ...options, redisOptions, slotsRefreshTimeout: PATIENT.requestTimeoutMs })
+  onTestFinished(() => client.disconnect())
+  const list = `{b}${expected}`
+  const answer = client.blpop(list, 0).then(
+    (popped) => popped?.[1],
+    ({ message }) => message,
+  )
+  const blocked = async () => /id=(\d+) .*flags=b .*cmd=blpop/.exec(String(await first.admin.client('LIST')))?.[1]
+  await expect.poll(blocked).toBeDefined()
+  await first.admin.call('CLIENT', 'KILL', 'ID', String(await blocked()))
+  await first.admin.lpush(list, 'sent again')
+  expect(await answer).toBe(expected)
+})
+
 test.skipIf(missing)('alonce admit refuses to copy one shard of a member for all of it', async () => {
   await clusterStore('admit:')
   const files = [1, 2].map(() => `sqlite:${join(newFolder(), 'member.db')}`)
