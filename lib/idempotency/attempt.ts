@@ -94,6 +94,7 @@ export class Attempt {
   async transact<R>(items: readonly TransactItem[], result: R): Promise<R> {
     const { lease } = this.claim
     if (this.#ended || lease.isClosed || this.#transaction !== undefined) throw lease.endedError()
+    reportIfInDoubt(this, result)
     return this.#completedBy(completeInTransaction(this.claim, snapshotOf(items), result), result)
   }
 
@@ -114,7 +115,8 @@ export class Attempt {
       this.#transaction = undefined
     }
     if ('error' in this.#transacted) throw this.#transacted.error
-    reportIfInDoubt(this, this.#transacted.value)
+    // The caller has yet to commit.
+    if (this.#transacted.within) reportIfInDoubt(this, this.#transacted.value)
     return result
   }
 

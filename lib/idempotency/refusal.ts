@@ -22,12 +22,11 @@ export function isRefusal({ claim, handle }: Refusing, value: unknown, otherwise
 /** Payment Required: what providers say of a charge that they have not made. */
 export const DECLINED = 402
 
-/** ky and got have it in the error's `response`. */
-export const statusesOf = (thrown: unknown): number[] =>
-  readable(() => {
-    const error = Object(unwrapped(thrown))
-    return [error, Object(error.response)].flatMap(({ status, statusCode }) => [status, statusCode].map(Number))
-  }) ?? []
+/** Its own come first. p-retry has them in the error within, ky and got in the `response`. */
+export const statusesOf = (error: unknown): number[] =>
+  [() => error, () => unwrapped(error), () => Object(unwrapped(error)).response]
+    .flatMap((part) => readable(() => [Object(part()).status, Object(part()).statusCode].map(Number)) ?? [])
+    .filter(Boolean)
 
 /**
  * Under a hold, a catch-all may have made this refusal of a charge's time-out. It is stored all the same: the function may as well have
@@ -45,7 +44,7 @@ export function reportErrorInDoubt(attempt: Refusing, error: unknown): void {
 }
 
 function doubtOf({ claim, checkpoints }: Refusing): string | false {
-  if (checkpoints.unknown.values().some((error) => !statusesOf(error).includes(DECLINED))) return 'unknown'
+  if (checkpoints.unknown.values().some((error) => statusesOf(error)[0] !== DECLINED)) return 'unknown'
   if (checkpoints.hasUnreadable) return 'unreadable'
   if (checkpoints.isAtWork || checkpoints.wasLeftBehind) return 'still-running'
   // Without a look at the clocks, which would end a lease that its owner may still complete (V7).

@@ -59,13 +59,13 @@ export interface NodeRedis {
  */
 export function redisStore({ client, prefix, ...options }: RedisStoreOptions): Store {
   refuseUnknown(options, 'redisStore', ['client', 'prefix', 'requestTimeoutMs', 'totalTimeoutMs', 'runtime'])
-  return rowStore(redisRows({ client, prefix }), options)
+  return rowStore(new RedisRows({ client, prefix }, 'alone'), options)
 }
 
 /** The rows alone, for a quorum. @throws AlonceError `CONFIG_INVALID` */
 export function redisRows(options: RedisOptions): Rows {
   refuseUnknown(options, 'redisRows', ['client', 'prefix'])
-  return new RedisRows(options.client, shortText('prefix', options.prefix, 200))
+  return new RedisRows(options, 'member')
 }
 
 interface Connection {
@@ -100,13 +100,16 @@ class RedisRows implements Rows {
   readonly #client: RedisOptions['client']
   readonly #connection: Connection
   readonly #prefix: string
+  readonly #isAlone: boolean
   readonly #watchers: Watcher[] = []
   /** Of large rows, by key, while they are under way. */
   readonly #fetches = new Map<string, Promise<Seen>>()
   /** In cluster mode, no script may look at a key and its guard. A plain client learns that from the server. */
   #hasSlots: boolean
 
-  constructor(client: RedisOptions['client'], prefix: string | undefined) {
+  constructor({ client, prefix: given }: RedisOptions, role: 'alone' | 'member') {
+    const prefix = shortText('prefix', given, 200)
+    this.#isAlone = role === 'alone'
     this.#client = client
     this.#connection = connection(client)
     this.#prefix = prefix ?? 'alonce:'
@@ -206,10 +209,13 @@ class RedisRows implements Rows {
     return { ...told, row: found ? rowIn(String(found)) : undefined }
   }
 
-  /** The store counts by the primary that has answered last. So its time must hold that of any other, which may be ahead or behind. */
+  /**
+   * The store counts by the primary that has answered last. So its time must hold that of any other, which may be ahead or behind.
+   * For a quorum the slowest is enough: it bears members whose clocks differ, and would shorten leases by all that one is ahead.
+   */
   #timeOf(nowMs: number): Seen['now'] {
     const skewMs = 'nodes' in this.#client ? CLUSTER_SKEW_MS : 0
-    return { earliest: nowMs - skewMs, latest: nowMs + skewMs }
+    return { earliest: nowMs - skewMs, latest: this.#isAlone ? nowMs + skewMs : nowMs }
   }
 
   /**

@@ -66,6 +66,14 @@ const bookedBesideStep: Pay = async ({ checkpoint, transact }) => {
   return charge.then(() => 'no')
 }
 
+const bookedAsStepEnds: Pay = async ({ checkpoint, transact }) => {
+  const booked = Promise.withResolvers<unknown>()
+  checkpoint('charge', () => booked.promise).catch(String)
+  const booking = transact([], 'no')
+  booked.resolve('charged')
+  return booking
+}
+
 const bookedAndThrown: Pay = (operation, s) => booked('no')(operation, s).then(declined)
 
 describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
@@ -83,6 +91,7 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
 
   test.each([
     ['after a step’s error that is held', catchAll('no'), {}, 'unknown'],
+    ['after a 502 that was a ledger’s 402', catchAll('no', { status: 502, response: { status: 402 } }), {}, 'unknown'],
     ['beside a step', besideStep, {}, 'still-running'],
     ['after the signal has aborted', afterTimeout, { timeoutMs: 1000 }, 'aborted'],
     ['that is a stored time-out', timedOut, STORING, 'aborted'],
@@ -131,10 +140,19 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
       ['a refusal', booked('no'), ['p1 unknown', 'p2 unknown']],
       ['a refusal, and throws', bookedAndThrown, ['p1 unknown', 'p2 unknown']],
       ['a refusal beside a step, and waits for that', bookedBesideStep, ['p1 still-running', 'p2 still-running']],
+      ['a refusal, and its step ends meanwhile', bookedAsStepEnds, ['p1 still-running', 'p2 still-running']],
       ['a success', booked('yes'), []],
     ])('of a function that books %s', async (_what, pay, expected) => {
       using _ = vi.spyOn(process, 'emitWarning').mockReturnValue()
       expect(await reported(pay)).toEqual(expected)
+    })
+
+  if (backend.name.startsWith('dynamodb'))
+    test('comes before the transaction is sent: its answer may be lost, or the process killed', async () => {
+      const s = await stage(backend)
+      const { store, onEvent, events } = s.actor()
+      await s.world.run(withIdempotency({ ...HELD, store, onEvent, key: 'p1' }, (operation) => booked('no')(operation, s)))
+      expect(events.map(({ event }) => event)).toEqual(['started', 'refused-in-doubt', 'completed'])
     })
 
   test.each([

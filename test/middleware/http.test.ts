@@ -1436,6 +1436,7 @@ test.each([
     undefined,
     409,
   ],
+  ['stays held', { name: 'AbortError', status: 404, message: '', originalError: { message: '' } }, 404, undefined, 409],
   ['stays held though it is never stored', { status: 403 }, 403, undefined, 409],
   ['is stored if it is a refused payment', { statusCode: 402 }, 402, undefined, 402],
   ['is stored if the handler has chosen it', { status: 404 }, 400, undefined, 400],

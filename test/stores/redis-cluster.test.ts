@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { Cluster, Redis } from 'ioredis'
-import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
 import { diagnose } from '../../lib/cli/rows/doctor.ts'
 import { type AlonceEvent, acquireLock, tryAcquireLock, withIdempotency } from '../../lib/index.ts'
 import type { RecordKey } from '../../lib/records/record.ts'
@@ -10,6 +10,7 @@ import { withIoredis, withNodeRedis } from '../../lib/stores/clients/redis.ts'
 import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows, redisStore } from '../../lib/stores/redis.ts'
 import { SWAP } from '../../lib/stores/redis-scripts.ts'
+import { unanswered } from '../../lib/stores/rows/rows.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
@@ -180,11 +181,30 @@ test.skipIf(missing).each([
   expect(await answer).toBe(expected)
 })
 
+test.skipIf(missing)(
+  'in a quorum, a lease that was granted without a cluster loses no more than its clock is ahead',
+  async () => {
+    const world = await skewedWorld()
+    let isCut = false
+    const cluster = redisRows({ client: skewed(newCluster(), world, () => isCut), prefix: 'mixed:' })
+    const [one, other] = [new MemoryRows(() => world.now), new MemoryRows(() => world.now)]
+    const store = quorumStore([cluster, one, other], { runtime: world.client() })
+    await world.run(acquireLock({ store, key: 'founding' }))
+    isCut = true
+    const lock = await world.run(acquireLock({ store, key: 'fast', leaseMs: 3000, onEvent: () => undefined }))
+    const leftMs = lock.remainingMs()
+    isCut = false
+    using _ = vi.spyOn(other, 'load').mockRejectedValue(unanswered('rows', undefined, false))
+    await world.run(store.read('fast too' as RecordKey))
+    expect(leftMs - lock.remainingMs()).toBeCloseTo(1000, -2)
+  },
+)
+
 test.skipIf(missing)('alonce admit refuses to copy one shard of a member for all of it', async () => {
   await clusterStore('admit:')
   const files = [1, 2].map(() => `sqlite:${join(newFolder(), 'member.db')}`)
   const { status, err } = await alonce(['admit', '--yes', '--store', `quorum: ${first.server.url} ${files.join(' ')}`])
-  expect([status, err]).toEqual([2, expect.stringContaining('Member 1 is a Redis Cluster')])
+  expect([status, err]).toEqual([2, expect.stringContaining('Member 1 may be one of several primaries')])
 })
 
 test.skipIf(missing).each([false, true])(

@@ -38,7 +38,7 @@ async function refuseShards(members: readonly Database[]): Promise<void> {
       )
     )
       throw new UsageError(
-        `Member ${index + 1} is a Redis Cluster, of which this command sees one primary: records would be lost. Call admitMembers, with the Cluster of ioredis.`,
+        `Member ${index + 1} may be one of several primaries of a Redis Cluster: the records of the others would be lost. If it is the only one, allow CLUSTER|INFO. If not, wait for keepMs, and call admitMembers with hasWaited.`,
       )
   }
 }
