@@ -44,7 +44,12 @@ export function reportErrorInDoubt(attempt: Refusing, error: unknown): void {
 }
 
 function doubtOf({ claim, checkpoints }: Refusing): string | false {
-  if (checkpoints.unknown.values().some((error) => statusesOf(error)[0] !== DECLINED)) return 'unknown'
+  if (
+    checkpoints.unknown
+      .values()
+      .some((error) => statusesOf(error)[0] !== DECLINED || readable(() => comesOfAbort(unwrapped(error))))
+  )
+    return 'unknown'
   if (checkpoints.hasUnreadable) return 'unreadable'
   if (checkpoints.isAtWork || checkpoints.wasLeftBehind) return 'still-running'
   // Without a look at the clocks, which would end a lease that its owner may still complete (V7).

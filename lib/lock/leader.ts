@@ -68,7 +68,7 @@ export async function electLeader(options: ElectionOptions, handler: LeaderHandl
   if (stray)
     throw configInvalid(
       stray,
-      'is never called. End the work by the signal of the lock: onLost tells only of a loss, not of a stop.',
+      'is never called. End the work by the signal that onLeading gets second: onLost tells only of a loss.',
     )
   const { signal } = options
   const [request] = lockRequests({ ...lockSettings(options, 'electLeader'), waitMs: 0 }, options.key, undefined)

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { access, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { AlonceError, isAlonceError } from '../errors.ts'
@@ -45,7 +46,7 @@ async function unseat(settings: ServerSettings, path: string): Promise<void> {
   const lock = await lockFolder(settings.data)
   try {
     const identity = await identityOn(disk)
-    if (identity?.isRestored && !identity.seat) return await refuseReturned(path, settings)
+    if (identity?.isRestored && !identity.seat && existsSync(path)) return await refuseReturned(path, settings)
     if (!identity?.seat) throw nothingIn(settings.data)
     const backup = await lastState(disk, identity.seat, settings)
     if (identity.isRestored) await refuseReturned(path, settings)

@@ -90,7 +90,7 @@ describe.skipIf(serverMissing('postgres'))('docs/guides/invoices.md', () => {
 
   test.each([
     ['the hold', "onCrash: 'hold',", ''],
-    ['the number in its key', '[debit.invoice, debit.number]', 'debit.invoice'],
+    ['the number in its key', '[String(debit.invoice), debit.number]', 'debit.invoice'],
     ['counting what is pending', 'sum(cents)', 'sum(cents) FILTER (WHERE NOT pending)'],
   ])('notices if it lacks %s', async (_what, right, wrong) => {
     await expect(onPostgres(RECIPE.replaceAll(right, wrong))).rejects.toMatchObject({ code: 'ERR_ASSERTION' })

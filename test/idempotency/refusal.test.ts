@@ -92,6 +92,12 @@ describe.each(backends)('the event refused-in-doubt, on $name', (backend) => {
   test.each([
     ['after a step’s error that is held', catchAll('no'), {}, 'unknown'],
     ['after a 502 that was a ledger’s 402', catchAll('no', { status: 502, response: { status: 402 } }), {}, 'unknown'],
+    [
+      'after an abort that a client has made a 402',
+      catchAll('no', { status: 402, cause: { name: 'AbortError' } }),
+      {},
+      'unknown',
+    ],
     ['beside a step', besideStep, {}, 'still-running'],
     ['after the signal has aborted', afterTimeout, { timeoutMs: 1000 }, 'aborted'],
     ['that is a stored time-out', timedOut, STORING, 'aborted'],

@@ -104,7 +104,8 @@ test('backup and restore: results are replayed, nothing is granted at first, and
     writeFileSync(`${file}.bad`, damaged)
     expect((await alonce(['restore', `${file}.bad`, '--data', data])).err).toContain('damaged or incomplete')
   }
-  expect(await alonce(['restore', file, '--data', data])).toMatchObject({
+  // The failures have not decided on the name.
+  expect(await alonce(['restore', file, '--data', data, '--name', 'anew'])).toMatchObject({
     status: 0,
     out: expect.stringContaining('first 10 min'),
   })
@@ -130,6 +131,7 @@ test.each(['missing', 'damaged'])('after the restore of a %s file no server star
   expect((await alonce(['restore', file, '--data', data])).err).toContain(file)
   const started = startRaftNode({ data, listen: '127.0.0.1:0' }).then((node) => node[Symbol.asyncDispose]())
   await expect(started).rejects.toThrow('A restore or a recovery of this folder did not finish')
+  expect((await alonce(['recover', '--data', data, '--accept-loss'])).err).toContain('or restore a backup')
 })
 
 test('a cluster whose first clock was ahead is restored at no earlier time than its holders were told', async () => {

@@ -10,7 +10,7 @@ export interface BatchOptions<R> extends Omit<IdempotencyOptions<[record: R]>, (
   /** How many records run at once, 1 to 1000. Default: 10. */
   readonly concurrency?: number | undefined
   /**
-   * No record is started with less than this left until its `signal` aborts, at most 500 ms before the invocation's end: it is
+   * No record is started with less than this left until its `signal` is due to abort, shortly before the invocation's end: it is
    * returned as failed and delivered again. In milliseconds; give it the longest that a record takes and two seconds,
    * well below the function's timeout. Default: 1000.
    */

@@ -16,7 +16,7 @@ export interface Claim {
  * |---|---|
  * | nothing | write the fresh identity |
  * | a log without an identity | refuse |
- * | another name than the given one | refuse |
+ * | another name than the given one | refuse, unless its restore did not finish |
  * | an identity with a seat | resume, never found; refuse to restore |
  * | no seat, begun from a backup | refuse, except to restore again |
  * | no seat | the first start was interrupted: remove its log, and keep the disk id, which others may have recorded |
@@ -27,7 +27,9 @@ export async function claimFolder(disk: Disk, { name, fresh }: Claim): Promise<F
   const logFiles = [...segments.map(segmentName), ...snapshots.map(snapshotName)]
   const hasIdentity = files.includes(IDENTITY_FILE)
   if (!hasIdentity && logFiles.length > 0) throw identityMissing(IDENTITY_FILE)
-  const found = hasIdentity ? await readIdentity(disk) : fresh
+  const stored = hasIdentity ? await readIdentity(disk) : fresh
+  // Nobody has heard of a member whose restore did not finish.
+  const found = stored.isRestored && !stored.seat ? { ...stored, name: name ?? stored.name } : stored
   if (name !== undefined && name !== found.name) throw misnamed(found.name, name)
   if (found.seat) {
     if (fresh.isRestored) throw clusterExists(found.seat.group.clusterId)
