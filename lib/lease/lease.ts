@@ -7,6 +7,7 @@ import { ofStore } from '../stores/foreign-error.ts'
 import { longest, readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { isEarly, type LeaseEnd, LeaseEndedError, type LeaseSignal, type LeaseSubject } from './ended.ts'
+import { Expiry } from './expiry.ts'
 import type { TimeLimit } from './invocation.ts'
 import { startTiming, type Timing } from './timing.ts'
 
@@ -50,6 +51,8 @@ export interface Grant {
 
 /** Trust ends this much before the lease: a twentieth of it, and a second at most. So the signal comes first, unless its timer is later than that. */
 export const marginMs = (leaseMs: number): number => Math.min(1000, leaseMs / 20)
+/** Enough for a lease that was cut to the call's time: the signal aborts for that a second before, or more. */
+const CUT_MARGIN_MS = 100
 /** A suspended machine stops its timers, and nothing tells that it has woken. */
 const lookEveryMs = (leaseMs: number): number => Math.max(1000, leaseMs / 60)
 const later = ({ monotonic, wall }: ClockReading, ms: number): ClockReading => ({ monotonic: monotonic + ms, wall: wall + ms })
@@ -62,14 +65,15 @@ const OVERDUE_MS = 900_000
  * Distributed File Cache Consistency" (1989).
  *
  * The lease is renewed at a third of its length: so a holder whose record was broken or taken over learns it by then. It is trusted
- * only while the store's clock, at its latest, is before the end (V5). One background timer waits for whatever comes first: the next
+ * only while the store's clock, at its latest, is before the end (V5, `Expiry`). One background timer waits for whatever comes first: the next
  * renewal, the end of trust, or the end of the call's time. Each tick looks at the clocks anew, so one that comes late, after a
  * freeze, ends the lease and renews nothing.
  */
 export class Lease {
   #held: Held
   readonly #grantedAt: ClockReading
-  #expiresAtMs: number
+  readonly #expiry: Expiry
+  #marginMs: number
   /** By whichever clock gets there first. */
   #renewAt: ClockReading
   #failures = 0
@@ -89,13 +93,26 @@ export class Lease {
   #work: Work | undefined
   #origin: AsyncResource | undefined = new AsyncResource('alonce')
 
-  constructor(held: Held, { expiresAtMs, sentAt, answeredAt }: Grant) {
+  constructor(held: Held, grant: Grant) {
     this.#held = held
-    this.#grantedAt = answeredAt
-    this.#expiresAtMs = expiresAtMs
+    this.#grantedAt = grant.answeredAt
+    this.#expiry = new Expiry(held.store)
+    this.#marginMs = marginMs(held.leaseMs)
+    this.#renewAt = this.#accept(grant)
+    this.#arm(grant.answeredAt)
+  }
+
+  /** @returns when to renew it */
+  #accept({ expiresAtMs, sentAt, answeredAt }: Grant): ClockReading {
+    const { leaseMs, limit } = this.#held
+    this.#expiry.raise(expiresAtMs, answeredAt)
+    if (limit.leaseMs(leaseMs, 0, sentAt) < leaseMs) this.#marginMs = Math.min(this.#marginMs, CUT_MARGIN_MS)
     // From when it was sent: an answer that took its time brings the renewal forward.
-    this.#renewAt = later(sentAt, held.leaseMs / 3)
-    this.#arm(answeredAt)
+    const planned = later(sentAt, leaseMs / 3)
+    const leftMs = this.leftMs(answeredAt)
+    // So does one that leaves less than was asked for, unless that is enough for the call.
+    const isShort = leftMs < limit.workLeftMs(answeredAt) && leftMs / 2 < -longest(planned, answeredAt)
+    return isShort ? later(answeredAt, leftMs / 2) : planned
   }
 
   /** Sends in the async context of the grant: a client may choose a tenant's database by that, and the code may have entered another. */
@@ -144,7 +161,7 @@ export class Lease {
   /** Milliseconds for which it can still be trusted; 0 when it is over. */
   leftMs(now: ClockReading = this.#now()): number {
     if (this.#end) return 0
-    return Math.max(0, this.recordLeftMs(now) - marginMs(this.#held.leaseMs))
+    return Math.max(0, this.recordLeftMs(now) - this.#marginMs)
   }
 
   /** The same, and no longer than the call's time. */
@@ -154,7 +171,7 @@ export class Lease {
 
   /** Milliseconds until the record is no longer ours at the latest: its owner may complete it until then, and after it while nobody else has begun. */
   recordLeftMs(now: ClockReading): number {
-    return this.#expiresAtMs - this.#held.store.now(now).latest
+    return this.#expiry.leftMs(now)
   }
 
   /** How long it has been ours, in milliseconds. */
@@ -320,10 +337,9 @@ export class Lease {
       return
     }
     // Also in a pause, which may end.
-    this.#expiresAtMs = Math.max(this.#expiresAtMs, reply.expiresAtMs)
+    this.#renewAt = this.#accept({ expiresAtMs: reply.expiresAtMs, sentAt: timing.startedAt, answeredAt: this.#now() })
     this.#failures = 0
     this.#unansweredSinceMs = undefined
-    this.#renewAt = later(timing.startedAt, this.#held.leaseMs / 3)
     if (this.#isTicking) this.#held.report('renewed', timing.elapsed())
   }
 

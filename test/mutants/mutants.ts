@@ -372,6 +372,18 @@ const bugs = {
       replace: 'const KILL_GRACE_MS = 0',
     },
   ],
+  'lease/expiry.ts': [
+    {
+      name: 'a lease is counted on by a clock that was set back',
+      find: 'passedMs - shortest(from, now) <= MAX_DISAGREEMENT_MS',
+      replace: '(true as boolean)',
+    },
+    {
+      name: 'a lease is counted on though the store’s time has passed its end',
+      find: 'countedMs <= this.#atMs - earliest',
+      replace: '(true as boolean)',
+    },
+  ],
   'lease/lease.ts': [
     {
       name: 'a lock counts as held after its lease has ended',

@@ -1,0 +1,43 @@
+import type { ClockReading } from '../records/time.ts'
+import { DRIFT, longest, shortest } from '../stores/server-clock.ts'
+import type { Store } from '../stores/store.ts'
+
+/** By more than this our two clocks come apart only if one has stopped, or was set. */
+const MAX_DISAGREEMENT_MS = 100
+
+/**
+ * When a record is no longer ours. Any answer can raise the store's latest time: by the rounding of a `Date`, by a host that is ahead,
+ * by its own slowness. What the grant has shown stays true all the same, as it does for a process that asks nothing meanwhile. So we
+ * count down from the grant, and take whichever leaves more: until one of our clocks jumps, or the store's time shows that both were slow.
+ */
+export class Expiry {
+  readonly #store: Pick<Store, 'now'>
+  #atMs = Number.NEGATIVE_INFINITY
+  #count: { readonly leftMs: number; readonly from: ClockReading } | undefined
+
+  constructor(store: Pick<Store, 'now'>) {
+    this.#store = store
+  }
+
+  /** The store has granted or renewed it, until `atMs` by its clock. For one owner an expiry only rises (V5). */
+  raise(atMs: number, now: ClockReading): void {
+    const countedMs = this.leftMs(now)
+    this.#atMs = Math.max(this.#atMs, atMs)
+    const leftMs = this.#atMs - this.#store.now(now).latest
+    if (leftMs >= countedMs) this.#count = { leftMs, from: now }
+  }
+
+  /** Milliseconds that are left at least; negative after the end. */
+  leftMs(now: ClockReading): number {
+    const { earliest, latest } = this.#store.now(now)
+    if (this.#count) {
+      const { leftMs, from } = this.#count
+      const passedMs = longest(from, now)
+      const countedMs = Math.floor(leftMs - passedMs * (1 + DRIFT))
+      const isSound = passedMs - shortest(from, now) <= MAX_DISAGREEMENT_MS && countedMs <= this.#atMs - earliest
+      if (isSound) return Math.max(countedMs, this.#atMs - latest)
+      this.#count = undefined
+    }
+    return this.#atMs - latest
+  }
+}

@@ -1,0 +1,127 @@
+import { type Store, withIdempotency, withLock } from 'alonce'
+import { rowStore } from 'alonce/rows'
+import { describe, expect, test } from 'vitest'
+import type { LambdaContext } from '../../lib/lease/invocation.ts'
+import { lockKey } from '../../lib/records/key.ts'
+import { openDynamoDB } from '../support/dynamodb-backend.ts'
+import { MemoryRows } from '../support/memory-rows.ts'
+import { World } from '../support/world.ts'
+
+interface Options {
+  readonly store: Store
+  readonly leaseMs?: number
+  readonly timeoutMs?: number
+  readonly context?: LambdaContext
+}
+type Hold = (options: Options, work: (handle: { readonly signal: AbortSignal }) => unknown) => Promise<unknown>
+
+const onEvent = () => undefined
+const lock: Hold = (options, work) => withLock({ ...options, key: 'k', waitMs: 0, onEvent }, work)
+const operation: Hold = (options, work) => withIdempotency({ ...options, operation: 'pay', key: 'k', onEvent }, work)
+
+describe.each([
+  { what: 'a lock', hold: lock, grant: 'lock.acquire', renewal: 'lock.renew', refusal: 'LOCK_HELD' },
+  { what: 'an operation', hold: operation, grant: 'once.begin', renewal: 'once.extend', refusal: 'IN_PROGRESS' },
+] as const)('$what', ({ hold, grant, renewal, refusal }) => {
+  const begin = (options: Options) =>
+    new Promise<AbortSignal>((handOn, fail) => {
+      hold(options, (handle) => new Promise(() => handOn(handle.signal))).catch(fail)
+    })
+
+  /** The store's last `Date` was made at the end of its second, so its latest time is hardly ahead. The next may be by a second. */
+  async function onDynamoDB() {
+    const world = new World()
+    world.now += 990
+    const table = await openDynamoDB(world)
+    const connection = await table.connectAtWork(world.client())
+    const contextFor = (ms: number, endMs = world.now + ms) => ({ getRemainingTimeInMillis: () => endMs - world.now })
+    return { world, table, contextFor, ...connection }
+  }
+
+  const askForAnother = (store: Store) => store.read(lockKey('another'))
+
+  test.each([3000, 15_000, 30_000])(
+    'I45 keeps its signal until 500 ms before the end of %i ms, whatever the Date',
+    async (ms) => {
+      const { world, store, contextFor } = await onDynamoDB()
+      const signal = await begin({ store, context: contextFor(ms) })
+      await world.advance(ms - 990)
+      await askForAnother(store)
+      await world.advance(480)
+      expect(() => signal.throwIfAborted()).not.toThrow()
+      await world.advance(500)
+      expect(signal.reason).toMatchObject({ reason: 'deadline' })
+    },
+  )
+
+  test.each([
+    [10, 0],
+    [910, 1],
+  ])('I45 does so after a grant that took %i ms, with %i renewals', async (tookMs, renewals) => {
+    const { world, store, wire, contextFor } = await onDynamoDB()
+    // The grant's stamp is the first of a second.
+    await world.advance((1010 - tookMs) % 1000)
+    const held = wire.hold(grant)
+    const begun = begin({ store, context: contextFor(15_000) })
+    await held.arrived
+    await world.advance(tookMs)
+    held.letGo()
+    const signal = await begun
+    await world.advance(14_490 - tookMs)
+    expect(signal.reason).toBeUndefined()
+    expect(wire.sent.filter((type) => type === renewal)).toHaveLength(renewals)
+  })
+
+  test.each(['its grant', 'another request'])('L1 outlasts a host that is 950 ms ahead, and answers %s', async (which) => {
+    const { world, table, store, server } = await onDynamoDB()
+    await world.advance(60)
+    if (which === 'its grant') server.dateOffsetMs = 950
+    const signal = await begin({ store, leaseMs: 3000 })
+    server.dateOffsetMs = 950
+    if (which !== 'its grant') await askForAnother(store)
+    await world.advance(10_000)
+    expect(signal.reason).toBeUndefined()
+    await expect(hold({ store: table.connect(world.client()).store }, () => 'taken over')).rejects.toMatchObject({
+      code: refusal,
+    })
+  })
+
+  test('L1 outlasts the slow answer to another request', async () => {
+    const { world, store, wire } = await onDynamoDB()
+    await world.advance(20)
+    const signal = await begin({ store, leaseMs: 3000 })
+    const held = wire.hold('read')
+    const asked = askForAnother(store)
+    await held.arrived
+    await world.advance(990)
+    held.letGo()
+    await asked
+    await world.advance(10_000)
+    expect(signal.reason).toBeUndefined()
+  })
+
+  describe('goes by the store as soon as its own count is in doubt:', () => {
+    async function onRows() {
+      const world = new World()
+      const machine = world.client()
+      const ahead = { ms: 0 }
+      const store = rowStore(new MemoryRows(() => world.now + ahead.ms), { runtime: machine })
+      return { machine, ahead, store, signal: await begin({ store }) }
+    }
+
+    test('L1 both of its clocks have stood still', async () => {
+      const { ahead, store, signal } = await onRows()
+      ahead.ms = 61_000
+      await askForAnother(store)
+      expect(() => signal.throwIfAborted()).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED' }))
+    })
+
+    test('L1 its wall clock was set back before the last answer, and then it was suspended', async () => {
+      const { machine, store, signal } = await onRows()
+      machine.wallOffsetMs = -3_600_000
+      await askForAnother(store)
+      await machine.suspend(61_000)
+      expect(() => signal.throwIfAborted()).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED' }))
+    })
+  })
+})
