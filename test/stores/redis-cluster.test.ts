@@ -1,4 +1,3 @@
-import { join } from 'node:path'
 import { Cluster, Redis } from 'ioredis'
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
 import { diagnose } from '../../lib/cli/rows/doctor.ts'
@@ -7,15 +6,17 @@ import type { RecordKey } from '../../lib/records/record.ts'
 import { type Runtime, sleep } from '../../lib/runtime.ts'
 import { notInstalled } from '../../lib/stores/clients/connected.ts'
 import { withIoredis, withNodeRedis } from '../../lib/stores/clients/redis.ts'
+import { admitMembers } from '../../lib/stores/quorum/admit.ts'
+import { IDENTITY_KEY } from '../../lib/stores/quorum/identity.ts'
 import { quorumStore } from '../../lib/stores/quorum/store.ts'
 import { redisRows, redisStore } from '../../lib/stores/redis.ts'
 import { SWAP } from '../../lib/stores/redis-scripts.ts'
+import { slotOf } from '../../lib/stores/redis-slot.ts'
 import { unanswered } from '../../lib/stores/rows/rows.ts'
 import type { Store } from '../../lib/stores/store.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
 import { type Server, startRedis } from '../../scripts/servers.ts'
-import { alonce, newFolder } from '../server/running.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { PATIENT } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
@@ -182,7 +183,7 @@ test.skipIf(missing).each([
 })
 
 test.skipIf(missing)(
-  'in a quorum, a lease that was granted without a cluster loses no more than its clock is ahead',
+  'in a quorum, a cluster raises the latest time by no more than its clock is ahead, and shortens no earlier lease',
   async () => {
     const world = await skewedWorld()
     let isCut = false
@@ -192,19 +193,51 @@ test.skipIf(missing)(
     await world.run(acquireLock({ store, key: 'founding' }))
     isCut = true
     const lock = await world.run(acquireLock({ store, key: 'fast', leaseMs: 3000, onEvent: () => undefined }))
-    const leftMs = lock.remainingMs()
+    const [leftMs, { latest }] = [lock.remainingMs(), store.now()]
     isCut = false
     using _ = vi.spyOn(other, 'load').mockRejectedValue(unanswered('rows', undefined, false))
     await world.run(store.read('fast too' as RecordKey))
-    expect(leftMs - lock.remainingMs()).toBeCloseTo(1000, -2)
+    expect(store.now().latest - latest).toBeCloseTo(1000, -2)
+    expect(lock.remainingMs()).toBeCloseTo(leftMs, -2)
   },
 )
 
-test.skipIf(missing)('alonce admit refuses to copy one shard of a member for all of it', async () => {
-  await clusterStore('admit:')
-  const files = [1, 2].map(() => `sqlite:${join(newFolder(), 'member.db')}`)
-  const { status, err } = await alonce(['admit', '--yes', '--store', `quorum: ${first.server.url} ${files.join(' ')}`])
-  expect([status, err]).toEqual([2, expect.stringContaining('Member 1 may be one of several primaries')])
+/** The second member has missed the payments, and the third has lost them. A plain client reaches the primary with the identity. */
+async function quorumAfterLoss(prefix: string) {
+  await clusterStore(prefix)
+  const [kept, emptied] = [new MemoryRows(Date.now), new MemoryRows(Date.now)]
+  const store = quorumStore([redisRows({ client: newCluster(), prefix }), kept, emptied], PATIENT)
+  await pay(store, 'founding', [])
+  vi.spyOn(kept, 'swap').mockRejectedValue(unanswered('rows', undefined, false))
+  for (const key of ORDERS) await pay(store, key, [])
+  vi.mocked(kept.swap).mockRestore()
+  emptied.lose()
+  const { admin } = slotOf(prefix + IDENTITY_KEY) < 8192 ? first : second
+  return [redisRows({ client: admin, prefix }), kept, emptied]
+}
+
+test.skipIf(missing)('admitMembers refuses to copy one shard of a member for all of it', async () => {
+  const members = await quorumAfterLoss('admit:')
+  await expect(admitMembers(members, { requestTimeoutMs: PATIENT.requestTimeoutMs })).rejects.toMatchObject({
+    code: 'CONFIG_INVALID',
+    message: expect.stringContaining('may be one of several primaries'),
+  })
+})
+
+test.skipIf(missing)('the list of a cluster’s only primary is whole, if it may say that it is the only one', async () => {
+  const { server, admin } = await startPrimary([0, 16_383])
+  onTestFinished(() => server.stop())
+  onTestFinished(() => admin.disconnect())
+  await expect.poll(() => admin.cluster('INFO')).toContain('cluster_state:ok')
+  const isPartial = async () => (await redisRows({ client: admin }).list?.({ prefix: '', from: undefined, most: 1 }))?.isPartial
+  expect(await isPartial()).toBe(false)
+  await admin.acl('SETUSER', 'default', '-cluster')
+  expect(await isPartial()).toBe(true)
+})
+
+test.skipIf(missing)('admitMembers copies a shard that has all keys, by the hash tag in their prefix', async () => {
+  const members = await quorumAfterLoss('{admit}:')
+  expect(await admitMembers(members, { requestTimeoutMs: PATIENT.requestTimeoutMs })).toMatchObject({ members: [3] })
 })
 
 test.skipIf(missing).each([false, true])(

@@ -38,8 +38,8 @@ const isFrom = (info: Info, version: string): boolean =>
 const serverInfo = async ({ client }: Redis): Promise<Info> => infoOf(String(await client.sendCommand(['INFO'])))
 
 /** Whether other primaries may have records that this one does not list. */
-export async function isShard(redis: Redis, info?: Info): Promise<boolean> {
-  if ((info ?? (await serverInfo(redis))).get('cluster_enabled') !== '1') return false
+async function isShard(redis: Redis, info: Info): Promise<boolean> {
+  if (info.get('cluster_enabled') !== '1') return false
   return infoOf(await redis.client.sendCommand(['CLUSTER', 'INFO']).then(String, ifRefused(''))).get('cluster_size') !== '1'
 }
 

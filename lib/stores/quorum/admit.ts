@@ -129,7 +129,8 @@ async function* keysOf({ member, id }: Shown, most: number): AsyncGenerator<read
   // Under the prefix `shop:`, Redis lists the rows of `shop:eu:` too. Another quorum has its own identity there.
   const [identities, withRecords] = [new Map<string, string>(), new Set<string>()]
   do {
-    const { rows, next } = await member.list({ prefix: '', from, most })
+    const { rows, next, isPartial } = await member.list({ prefix: '', from, most })
+    if (isPartial) throw listsOthers(ONE_SHARD)
     for (const row of rows) {
       if (isRegister(row)) withRecords.add(prefixOf(row.key))
       else if (row.key.endsWith(IDENTITY_KEY)) identities.set(row.key.slice(0, -IDENTITY_KEY.length), row.body)
@@ -153,6 +154,10 @@ async function assertLoads(
   const { row, now } = await member.load(key)
   if (!row && purgeAtMs > now.latest) throw listsOthers(`${member.name} does not find "${key}"`)
 }
+
+const ONE_SHARD =
+  'a member may be one of several primaries of a Redis Cluster. If it is the only one, allow CLUSTER|INFO. ' +
+  'If not, wait for keepMs, and call admitMembers with the Cluster of ioredis and hasWaited'
 
 const listsOthers = (sign: string): AlonceError => configInvalid('members', `must list the rows that they load: ${sign}.`)
 
