@@ -109,10 +109,10 @@ export class Lease {
     if (limit.leaseMs(leaseMs, 0, sentAt) < leaseMs) this.#marginMs = Math.min(this.#marginMs, CUT_MARGIN_MS)
     // From when it was sent: an answer that took its time brings the renewal forward.
     const planned = later(sentAt, leaseMs / 3)
-    const leftMs = this.leftMs(answeredAt)
     // So does one that leaves less than was asked for, unless that is enough for the call.
-    const isShort = leftMs < limit.workLeftMs(answeredAt) && leftMs / 2 < -longest(planned, answeredAt)
-    return isShort ? later(answeredAt, leftMs / 2) : planned
+    const thirdMs = Math.ceil(this.recordLeftMs(answeredAt) / 3)
+    const isShort = this.leftMs(answeredAt) < limit.workLeftMs(answeredAt) && thirdMs < -longest(planned, answeredAt)
+    return isShort ? later(answeredAt, thirdMs) : planned
   }
 
   /** Sends in the async context of the grant: a client may choose a tenant's database by that, and the code may have entered another. */

@@ -86,6 +86,19 @@ describe.each([
     })
   })
 
+  test.each([
+    [3000, 0],
+    [5000, 950],
+  ])('L1 outlasts a lost renewal in %i ms, whatever the Date, with a host that is %i ms ahead', async (leaseMs, aheadMs) => {
+    const { world, store, server, wire } = await onDynamoDB()
+    await world.advance(aheadMs ? 60 : 10)
+    server.dateOffsetMs = aheadMs
+    const signal = await begin({ store, leaseMs })
+    wire.hold(renewal)
+    await world.advance(10_000)
+    expect(signal.reason).toBeUndefined()
+  })
+
   test('L1 outlasts the slow answer to another request', async () => {
     const { world, store, wire } = await onDynamoDB()
     await world.advance(20)
