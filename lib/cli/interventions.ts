@@ -1,6 +1,5 @@
 import { isAlonceError } from '../errors.ts'
 import { longestRetention } from '../idempotency/options.ts'
-import { jsonCodec, storedValue } from '../idempotency/result-encoding.ts'
 import type { LockBreak, OnceForget, OnceSettle, OnceUnhold } from '../records/command.ts'
 import { hasFailed } from '../records/operation-rules.ts'
 import type { AlonceRecord, Fence, RecordKey, StoredResult } from '../records/record.ts'
@@ -8,6 +7,7 @@ import type { Backend } from './backend.ts'
 import { CLEAR_LINE, printable, widthOf } from './format.ts'
 import { STATUS, UsageError } from './host.ts'
 import { lockKeyOf, lockNameOf } from './key-arguments.ts'
+import { type GivenOutcome, outcomeOf } from './outcome.ts'
 import { type RecordView, recordText, viewOf } from './record-view.ts'
 import type { Session } from './session.ts'
 
@@ -25,9 +25,7 @@ export interface ForgetOptions extends AuditOptions {
   readonly completed?: boolean | undefined
 }
 
-export interface SettleOptions extends AuditOptions {
-  /** JSON, or the word `undefined`. */
-  readonly result: string
+export interface SettleOptions extends AuditOptions, GivenOutcome {
   /** Default: as long as the store can. A record does not tell its operation's `retainMs`, and too short a time lets it run again. */
   readonly retain?: number | undefined
   /** Although an operator has settled it. */
@@ -94,7 +92,7 @@ const RETRY: Intervention = {
 }
 
 const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleOptions): Intervention => ({
-  question: 'Settle this operation? It does not run again, and every call gets the result that you gave.',
+  question: `Settle this operation? It does not run again, and every call gets the ${result.form === 'error' ? 'error' : 'result'} that you gave.`,
   done: 'settled',
   consequence: (shown) =>
     shown.kind === 'once' && shown.checkpoints.length > 0
@@ -108,9 +106,7 @@ const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleO
     if (state !== 'completed')
       return 'There is nothing to settle: the record is free, and the next call runs. If "alonce retry" or "forget" has freed it, that can’t be taken back.'
     if (view.kind === 'once' && view.result?.form !== 'value')
-      return again
-        ? undefined
-        : 'It is completed, and its callers get an error. To give them your result from now on, add --again.'
+      return again ? undefined : 'It is completed, and its callers get an error. To replace it from now on, add --again.'
     // What an operator has settled, an operator may correct.
     if (intervention?.fence !== fence)
       return `There is nothing to settle: the operation is completed.${again ? ' --again corrects only what was settled, and not after "fences raise".' : ''}`
@@ -139,9 +135,7 @@ export const retryOperation = (session: Session, key: RecordKey, options: AuditO
 
 export async function settleOperation(session: Session, key: RecordKey, options: SettleOptions): Promise<number> {
   const { store } = await session.open()
-  // As it was typed: JavaScript would round a long number, which clients in other languages keep.
-  const asTyped = { ...jsonCodec, encode: () => Buffer.from(options.result) }
-  const result = await storedValue(parseResult(options.result), asTyped, store.capabilities.maxResultBytes)
+  const result = await outcomeOf(options, store.capabilities.maxResultBytes)
   const { retain = Infinity } = options
   const retainMs = retain === Infinity ? longestRetention(store) : retain
   return intervene(session, settlingWith(result, retainMs, options), { key: operationOnly(key), options })
@@ -150,17 +144,6 @@ export async function settleOperation(session: Session, key: RecordKey, options:
 function operationOnly(key: RecordKey): RecordKey {
   if (!key.startsWith('lock/')) return key
   throw new UsageError('This names a lock. For an operation add its key. To end a lock, use "alonce break".')
-}
-
-function parseResult(text: string): unknown {
-  if (text === 'undefined') return undefined
-  try {
-    return JSON.parse(text)
-  } catch {
-    throw new UsageError(
-      `--result must be JSON, such as '{"id":"ch_1"}' or '"text"', or undefined for a function without a result.`,
-    )
-  }
 }
 
 interface Target {

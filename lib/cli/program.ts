@@ -159,7 +159,8 @@ function addInterventions(program: Command, action: ActionOf): void {
     .action(action((session, parsed) => retryOperation(session, keyOf(parsed), parsed.opts())))
   withAuditOptions(withKeyOptions(program.command('settle <operation> [key]')))
     .description('complete a stuck or failed operation by hand: it does not run again')
-    .requiredOption('--result <json>', 'what every call gets: JSON, or undefined')
+    .option('--result <json>', 'what every call gets: JSON, or undefined')
+    .option('--error <json>', 'or what every call throws, such as {"name":"CardDeclined"}')
     .option('--again', 'correct the result of one that is settled, or replace a stored error')
     .option('--retain <duration>', 'how long calls get it (default: as long as the store can)', (text) =>
       text === 'Infinity' ? Infinity : durationOption(SECOND, MAX_RETAIN_MS)(text),

@@ -166,6 +166,32 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect([await refund(), seen]).toEqual([{ id: 're_1' }, []])
   })
 
+  test('settle --error: every call throws it, so a declined payment does not pass for a success', async () => {
+    const { cli, refund, seen } = await stuck()
+    const settle = (...args: readonly string[]) => cli.run('settle', 'refund', 'r-1', ...args, ...WHY)
+    const error = { name: 'CardDeclined', message: 'No funds', code: 'card_declined', statusCode: 402 }
+    expect(await settle('--error', JSON.stringify(error))).toMatchObject({ status: 0 })
+    await expect(refund()).rejects.toMatchObject(error)
+    expect(await settle('--error', '{"name":"Expired"}')).toMatchObject({ status: 4, err: expect.stringContaining('--again') })
+    expect(await settle('--error', '{"name":"Expired"}', '--again')).toMatchObject({ status: 0 })
+    await expect(refund()).rejects.toMatchObject({ name: 'Expired', message: 'Expired' })
+    expect(seen).toEqual([])
+  })
+
+  test.each([
+    [[]],
+    [['--result', '1', '--error', '{"name":"Declined"}']],
+    ...['Declined', '"Declined"', 'null', '{"message":"no"}', '{"name":""}'].map((text) => [['--error', text]]),
+    ...['"status":"402"', '"decline_code":"fraud"'].map((field) => [['--error', `{"name":"Declined",${field}}`]]),
+  ])('settle changes nothing with %j: it would store less than was meant', async (args) => {
+    const { cli, refund } = await stuck()
+    expect(await cli.run('settle', 'refund', 'r-1', ...args, ...WHY)).toMatchObject({
+      status: 2,
+      err: expect.stringContaining('--error'),
+    })
+    await expect(refund()).rejects.toMatchObject({ code: 'IN_PROGRESS' })
+  })
+
   test('docs/operate/erase.md: a settled record keeps its label', async () => {
     const { cli } = await stuck()
     await cli.run('settle', 'refund', 'r-1', '--result', '1', ...WHY)

@@ -109,6 +109,10 @@ describe.each(Object.entries(STORES))('alonce on %s', (kind, { missing, url }) =
     const decided = ['--reason', 'seen', '--yes']
     expect(await run('settle', 'charge', 'pay-1', '--result', '"ch_1"', ...decided)).toMatchObject({ status: 0 })
     expect(await withIdempotency(operation, async () => 'again')).toBe('ch_1')
+    expect(await run('settle', 'charge', 'pay-1', '--error', '{"name":"Declined"}', '--again', ...decided)).toMatchObject({
+      status: 0,
+    })
+    await expect(withIdempotency(operation, async () => 'again')).rejects.toMatchObject({ name: 'Declined' })
     expect(await run('forget', 'charge', 'pay-1', '--completed', ...decided)).toMatchObject({ status: 0 })
     expect(await withIdempotency(operation, async () => 'again')).toBe('again')
     expect(await run('purge')).toMatchObject(

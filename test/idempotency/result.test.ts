@@ -47,6 +47,11 @@ test.each([100, 3000, 300_000])(
   },
 )
 
+test.each([8, 3000])('a codec that reads %i bytes with toString() gets its text back, not a list of numbers', async (size) => {
+  const codec: Codec = { id: 'text', encode: (value) => Buffer.from(String(value)), decode: (bytes) => bytes.toString() }
+  expect(await again(text(size), codec)).toBe(text(size))
+})
+
 test('a result above 256 KiB is compressed beside the event loop, and comes back', async () => {
   const value = Array.from({ length: 40_000 }, (_, index) => `line ${index}`)
   expect(await again(value)).toEqual(value)
