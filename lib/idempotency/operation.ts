@@ -204,7 +204,7 @@ export function downstreamKeys(record: RecordKey, epoch: number): Operation['dow
       throw configInvalid('downstreamKey', 'takes one name: join its parts.')
     return downstreamKeyOf({ record, epoch, name: checkedName(name) })
   }
-  return Object.assign(downstreamKey, UNCALLED)
+  return Object.defineProperties(downstreamKey, UNCALLED)
 }
 
 function uncalled(this: Operation['downstreamKey']): string {
@@ -212,7 +212,7 @@ function uncalled(this: Operation['downstreamKey']): string {
 }
 
 /** For whoever forgets to call it: its source would be the key of all payments, and JSON has none. An error would trip loggers. */
-const UNCALLED = { toString: uncalled, toJSON: uncalled }
+const UNCALLED = { toString: { value: uncalled }, toJSON: { value: uncalled } }
 
 const MAX_NAME_CHARS = 128
 

@@ -91,7 +91,8 @@ function fieldsOf(error: unknown): { readonly [field: string]: unknown } {
   return { ...rest, headers: readable(harmless) }
 }
 
-const text = (value: unknown): string => readable(() => String(value)) ?? 'an object without a text'
+const text = (value: unknown): string =>
+  readable(() => String(Array.isArray(value) ? value.slice(0, 100) : value)) ?? 'an object without a text'
 
 /**
  * The outcome, made anew from the record for every call.

@@ -1,21 +1,18 @@
 import type { ClockReading } from '../records/time.ts'
-import { DRIFT, longest, shortest } from '../stores/server-clock.ts'
+import { DRIFT, longest, wasSetBack } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
-
-/** By more than this our two clocks come apart only if one has stopped, or was set. */
-const MAX_DISAGREEMENT_MS = 100
 
 /**
  * When a record is no longer ours. Any answer can raise the store's latest time: by the rounding of a `Date`, by a host that is ahead,
  * by its own slowness. What the grant has shown stays true all the same, as it does for a process that asks nothing meanwhile. So we
- * count down from the grant, and take whichever leaves more: until one of our clocks jumps, or the store's time shows that both were slow.
+ * count down from the grant, and take whichever leaves more: until our wall clock is set back, or the store's time shows that ours was slow.
  */
 export class Expiry {
-  readonly #store: Pick<Store, 'now'>
+  readonly #store: Store
   #atMs = Number.NEGATIVE_INFINITY
   #count: { readonly leftMs: number; readonly from: ClockReading } | undefined
 
-  constructor(store: Pick<Store, 'now'>) {
+  constructor(store: Store) {
     this.#store = store
   }
 
@@ -32,9 +29,8 @@ export class Expiry {
     const { earliest, latest } = this.#store.now(now)
     if (this.#count) {
       const { leftMs, from } = this.#count
-      const passedMs = longest(from, now)
-      const countedMs = Math.floor(leftMs - passedMs * (1 + DRIFT))
-      const isSound = passedMs - shortest(from, now) <= MAX_DISAGREEMENT_MS && countedMs <= this.#atMs - earliest
+      const countedMs = Math.floor(leftMs - longest(from, now) * (1 + DRIFT))
+      const isSound = !wasSetBack(this.#store.runtime.clock, from) && countedMs <= this.#atMs - earliest
       if (isSound) return Math.max(countedMs, this.#atMs - latest)
       this.#count = undefined
     }

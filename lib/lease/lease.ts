@@ -106,7 +106,8 @@ export class Lease {
   #accept({ expiresAtMs, sentAt, answeredAt }: Grant): ClockReading {
     const { leaseMs, limit } = this.#held
     this.#expiry.raise(expiresAtMs, answeredAt)
-    if (limit.leaseMs(leaseMs, 0, sentAt) < leaseMs) this.#marginMs = Math.min(this.#marginMs, CUT_MARGIN_MS)
+    const isCut = limit.leaseMs(leaseMs, 0, answeredAt) + longest(sentAt, answeredAt) < leaseMs
+    if (isCut) this.#marginMs = Math.min(this.#marginMs, CUT_MARGIN_MS)
     // From when it was sent: an answer that took its time brings the renewal forward.
     const planned = later(sentAt, leaseMs / 3)
     // So does one that leaves less than was asked for, unless that is enough for the call.

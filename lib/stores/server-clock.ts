@@ -1,7 +1,22 @@
 import { type ClockReading, type Interval, UNKNOWN_TIME } from '../records/time.ts'
 import type { Clock } from '../runtime.ts'
 
-export const readClock = (clock: Clock): ClockReading => ({ monotonic: clock.monotonic(), wall: clock.wall() })
+/** Of each pair of clocks: the last reading, and the last that has found the wall clock set back. */
+const readings = /* @__PURE__ */ new WeakMap<Clock, { last: ClockReading; setBack?: ClockReading }>()
+/** The wall clock has whole milliseconds. */
+const JITTER_MS = 2
+
+export function readClock(clock: Clock): ClockReading {
+  const now = { monotonic: clock.monotonic(), wall: clock.wall() }
+  const seen = readings.getOrInsert(clock, { last: now })
+  if (now.wall - seen.last.wall < now.monotonic - seen.last.monotonic - JITTER_MS) seen.setBack = now
+  seen.last = now
+  return now
+}
+
+/** Then `longest` may miss a stop: two readings alone can't tell, if the step and the stop cancel out. */
+export const wasSetBack = (clock: Clock, since: ClockReading): boolean =>
+  (readings.get(clock)?.setBack?.monotonic ?? Number.NEGATIVE_INFINITY) >= since.monotonic
 
 /** A time stamp of the server's, and between which moments of ours it was made. */
 export interface Observation {

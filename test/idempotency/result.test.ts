@@ -52,6 +52,19 @@ test.each([8, 3000])('a codec that reads %i bytes with toString() gets its text 
   expect(await again(text(size), codec)).toBe(text(size))
 })
 
+test('a thrown array is stored by its beginning: the text of all its holes would block the process', () => {
+  const list = Object.assign(['bad'], { length: 1_000_000 })
+  expect(JSON.parse(String(storedError(list, LIMIT).body)).message).toMatch(/^bad,{99}$/)
+})
+
+test('an operation runs where the members of Function.prototype are frozen', async () => {
+  Object.defineProperty(Function.prototype, 'toString', { writable: false })
+  onTestFinished(() => void Object.defineProperty(Function.prototype, 'toString', { writable: true }))
+  expect(await makeIdempotent(async (id: string) => id, { store: memoryStore(), operation: 'pay', key: (id) => id })('p1')).toBe(
+    'p1',
+  )
+})
+
 test('a result above 256 KiB is compressed beside the event loop, and comes back', async () => {
   const value = Array.from({ length: 40_000 }, (_, index) => `line ${index}`)
   expect(await again(value)).toEqual(value)

@@ -1,8 +1,9 @@
 import { type Store, withIdempotency, withLock } from 'alonce'
 import { rowStore } from 'alonce/rows'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import type { LambdaContext } from '../../lib/lease/invocation.ts'
 import { lockKey } from '../../lib/records/key.ts'
+import { unanswered } from '../../lib/stores/rows/rows.ts'
 import { openDynamoDB } from '../support/dynamodb-backend.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
@@ -113,6 +114,20 @@ describe.each([
     expect(signal.reason).toBeUndefined()
   })
 
+  test('L1 keeps its whole margin if a suspension during the grant lets the lease end before timeoutMs', async () => {
+    const world = new World()
+    const machine = world.client()
+    const rows = new MemoryRows(() => world.now)
+    const endMs = world.now + 60_000
+    const swap = rows.swap.bind(rows)
+    vi.spyOn(rows, 'swap')
+      .mockImplementationOnce((...given) => swap(...given).finally(() => machine.suspend(15_000)))
+      .mockRejectedValue(unanswered('rows', undefined, false))
+    const signal = await begin({ store: rowStore(rows, { runtime: machine }), timeoutMs: 50_000 })
+    await world.advance(endMs - 500 - world.now)
+    expect(signal.reason).toMatchObject({ code: 'LEASE_EXPIRED' })
+  })
+
   describe('goes by the store as soon as its own count is in doubt:', () => {
     async function onRows() {
       const world = new World()
@@ -129,12 +144,15 @@ describe.each([
       expect(() => signal.throwIfAborted()).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED' }))
     })
 
-    test('L1 its wall clock was set back before the last answer, and then it was suspended', async () => {
-      const { machine, store, signal } = await onRows()
-      machine.wallOffsetMs = -3_600_000
-      await askForAnother(store)
-      await machine.suspend(61_000)
-      expect(() => signal.throwIfAborted()).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED' }))
-    })
+    test.each([3_600_000, 61_000])(
+      'L1 its wall clock was set back by %i ms before the last answer, and then it was suspended',
+      async (ms) => {
+        const { machine, store, signal } = await onRows()
+        machine.wallOffsetMs = -ms
+        await askForAnother(store)
+        await machine.suspend(61_000)
+        expect(() => signal.throwIfAborted()).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED' }))
+      },
+    )
   })
 })

@@ -375,7 +375,7 @@ const bugs = {
   'lease/expiry.ts': [
     {
       name: 'a lease is counted on by a clock that was set back',
-      find: 'passedMs - shortest(from, now) <= MAX_DISAGREEMENT_MS',
+      find: '!wasSetBack(this.#store.runtime.clock, from)',
       replace: '(true as boolean)',
     },
     {

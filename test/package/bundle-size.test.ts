@@ -16,12 +16,12 @@ async function bundled(contents: string): Promise<{ readonly gzipped: number; re
   }
 }
 
-test('idempotency on DynamoDB is at most 42.4 KB without the SDK, and brings no code for locks and transactions', async () => {
+test('idempotency on DynamoDB is at most 42.5 KB without the SDK, and brings no code for locks and transactions', async () => {
   const { gzipped, files } = await bundled(
     `export { makeIdempotent } from 'alonce'; export { idempotent } from 'alonce/middy'; export { dynamodbIdempotencyStore } from 'alonce/dynamodb'`,
   )
   expect(gzipped).toBeGreaterThan(10_000)
-  expect(gzipped).toBeLessThanOrEqual(42_400)
+  expect(gzipped).toBeLessThanOrEqual(42_500)
   expect(files.filter((file) => /^lock\/|records\/lock|dynamodb\/(lock|transact)/.test(file))).toEqual([])
 })
 
@@ -67,6 +67,6 @@ test('locks on DynamoDB bring no code for idempotency', async () => {
   const { gzipped, files } = await bundled(
     `export { makeLocked } from 'alonce'; export { dynamodbLockStore } from 'alonce/dynamodb'`,
   )
-  expect(gzipped).toBeLessThanOrEqual(33_000)
+  expect(gzipped).toBeLessThanOrEqual(33_100)
   expect(files.filter((file) => /^idempotency\/|records\/operation|dynamodb\/(operation|large)/.test(file))).toEqual([])
 })
