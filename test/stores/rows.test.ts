@@ -195,10 +195,10 @@ test('I48 nor where the client’s own time-out is the first to fire after it', 
 })
 
 test.each([
-  [4, true],
-  [3, false],
+  [2, true],
+  [1.5, false],
 ])(
-  'L3 a request that leaves after a block makes it count twice: a lease of %d times its length lasts: %s',
+  'L3 a block counts once, though another request leaves after it: a lease of %d times its length lasts: %s',
   async (times, lasts) => {
     const { world, store } = await setUp((real) => ({
       swap: (...given) => sleep(store.runtime.timer, 10).then(() => real.swap(...given)),
