@@ -105,13 +105,13 @@ const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleO
     if (isFailed(record)) return undefined
     if (state !== 'completed')
       return 'There is nothing to settle: the record is free, and the next call runs. If "alonce retry" or "forget" has freed it, that can’t be taken back.'
-    if (view.kind === 'once' && view.result?.form !== 'value')
+    if (view.kind === 'once' && view.result?.form !== 'value' && intervention?.fence !== fence)
       return again ? undefined : 'It is completed, and its callers get an error. To replace it from now on, add --again.'
     // What an operator has settled, an operator may correct.
     if (intervention?.fence !== fence)
       return `There is nothing to settle: the operation is completed.${again ? ' --again corrects only what was settled, and not after "fences raise".' : ''}`
     if (again) return undefined
-    return `It was settled by ${printable(intervention.by ?? 'somebody')}, perhaps since you looked. To correct its result, add --again.`
+    return `It was settled by ${printable(intervention.by ?? 'somebody')}, perhaps since you looked. To correct that, add --again.`
   },
   commandOf: (decision, shown) => ({
     type: 'once.settle',

@@ -169,8 +169,8 @@ export interface Codec {
   readonly id: string
   /** The bytes are copied at once. Only where they are promised must they be new ones each time. */
   encode(value: unknown): Uint8Array | Promise<Uint8Array>
-  /** Must make a fresh value from the bytes each time. They are a copy, in a `Buffer`. */
-  decode(bytes: Uint8Array): unknown
+  /** Must make a fresh value from the bytes each time. They are no `Buffer`: read a text with `TextDecoder`. */
+  readonly decode: (bytes: Uint8Array) => unknown
 }
 
 /**
@@ -278,8 +278,9 @@ export async function pack(plain: Uint8Array): Promise<Packed> {
 /** @throws Error of zlib when the bytes are damaged or unfold to more than `MAX_PLAIN_BYTES` */
 export async function unpack({ gzipped, bytes }: Packed): Promise<Uint8Array> {
   // A copy: a codec that takes their `buffer` would find others' results in Node's pool.
-  // A `Buffer`: the `toString()` of bare bytes compiles too, and makes a list of numbers.
-  return Buffer.from(new Uint8Array(gzipped ? await expand(bytes) : bytes).buffer)
+  const copy = new Uint8Array(gzipped ? await expand(bytes) : bytes)
+  // Their own `toString()` would make a list of numbers. But no `Buffer`, whose `slice()` does not copy.
+  return Object.defineProperty(copy, 'toString', { value: (encoding?: BufferEncoding) => Buffer.from(copy).toString(encoding) })
 }
 
 /** Loaded with the first result that needs it: most never do, and it costs every cold start milliseconds. A snapshot or a cache of bytecode has no `import()`. */

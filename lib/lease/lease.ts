@@ -4,7 +4,7 @@ import type { Lost, SendOptions, Uncertain } from '../records/command.ts'
 import type { ClockReading } from '../records/time.ts'
 import { backOffMs } from '../runtime.ts'
 import { ofStore } from '../stores/foreign-error.ts'
-import { longest, readClock } from '../stores/server-clock.ts'
+import { DRIFT, longest, readClock } from '../stores/server-clock.ts'
 import type { Store } from '../stores/store.ts'
 import { isEarly, type LeaseEnd, LeaseEndedError, type LeaseSignal, type LeaseSubject } from './ended.ts'
 import { Expiry } from './expiry.ts'
@@ -112,7 +112,8 @@ export class Lease {
     const planned = later(sentAt, leaseMs / 3)
     // So does one that leaves less than was asked for, unless that is enough for the call.
     const thirdMs = Math.ceil(this.recordLeftMs(answeredAt) / 3)
-    const isShort = this.leftMs(answeredAt) < limit.workLeftMs(answeredAt) && thirdMs < -longest(planned, answeredAt)
+    const isShort =
+      this.leftMs(answeredAt) * (1 - DRIFT) < limit.workLeftMs(answeredAt) && thirdMs < -longest(planned, answeredAt)
     return isShort ? later(answeredAt, thirdMs) : planned
   }
 

@@ -169,16 +169,19 @@ class RedisRows implements Rows {
       scanned: most,
       next: String(next) === '0' ? undefined : `${next}@${run}`,
       now: seen[0]?.now ?? (await this.#now()),
-      isPartial: from === undefined && (await this.#ask((connection) => this.#isShard(connection))) === true,
+      isPartial:
+        (from === undefined || String(next) === '0') && (await this.#ask((connection) => this.#isShard(connection))) === true,
     }
   }
 
   /** A plain client reaches one primary of a cluster. That has all keys if there is no other, or if their prefix has a hash tag. */
   async #isShard({ evaluate, send }: Connection): Promise<boolean> {
-    const spread = await evaluate(RUN, [`${this.#prefix}a`, `${this.#prefix}b`], []).catch((error) =>
-      /^MOVED /.test(Object(error).message) ? CROSS_SLOT : ifCrossSlot(error),
+    const refusal = await evaluate(RUN, [`${this.#prefix}a`, `${this.#prefix}b`], []).then(
+      () => undefined,
+      (error) => /\b(CROSSSLOT|MOVED|CLUSTERDOWN) /.exec(String(error))?.[1] ?? Promise.reject(error),
     )
-    return spread === CROSS_SLOT && !/cluster_size:1\b/.test(await send('CLUSTER', 'INFO').then(String, () => ''))
+    if (refusal !== 'CROSSSLOT') return refusal !== undefined
+    return !/cluster_size:1\b/.test(await send('CLUSTER', 'INFO').then(String, () => ''))
   }
 
   async #runId(): Promise<string> {

@@ -172,7 +172,10 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     const error = { name: 'CardDeclined', message: 'No funds', code: 'card_declined', statusCode: 402 }
     expect(await settle('--error', JSON.stringify(error))).toMatchObject({ status: 0 })
     await expect(refund()).rejects.toMatchObject(error)
-    expect(await settle('--error', '{"name":"Expired"}')).toMatchObject({ status: 4, err: expect.stringContaining('--again') })
+    expect(await settle('--error', '{"name":"Expired"}')).toMatchObject({
+      status: 4,
+      err: expect.stringMatching(/by ann.*--again/),
+    })
     expect(await settle('--error', '{"name":"Expired"}', '--again')).toMatchObject({ status: 0 })
     await expect(refund()).rejects.toMatchObject({ name: 'Expired', message: 'Expired' })
     expect(seen).toEqual([])

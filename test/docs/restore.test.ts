@@ -21,6 +21,16 @@ test.each([
   expect([duplicate, await payout(6, 'paid')]).toEqual(answers)
 })
 
+test.each([
+  ['a function', () => 'store' as const, 'CanceledError'],
+  ['the word', 'store', 'charged'],
+] as const)('O14 a payment that an operator has cancelled, recorded with %s as onError', async (_what, onError, answer) => {
+  const payment = { store: memoryStore(), operation: 'pay', key: 1, onEvent: () => undefined }
+  const cancel = () => Promise.reject(Object.assign(new Error('Cancelled.'), { name: 'CanceledError' }))
+  await expect(withIdempotency({ ...payment, onError }, cancel)).rejects.toThrow('Cancelled.')
+  expect(await withIdempotency(payment, () => 'charged').catch(({ name }) => name)).toBe(answer)
+})
+
 // An order was charged, found sold out and refunded after the backup. Now the goods are back, and a duplicate comes.
 test.each([
   ['its error', 'store', 'SoldOut'],

@@ -52,6 +52,11 @@ test.each([8, 3000])('a codec that reads %i bytes with toString() gets its text 
   expect(await again(text(size), codec)).toBe(text(size))
 })
 
+test('a codec’s slice() of its bytes is a copy, as their type says: a view of its buffer begins there', async () => {
+  const decode = (bytes: Uint8Array) => new DataView(bytes.slice(1).buffer).getUint16(0)
+  expect(await again(1250, { id: 'marked', encode: () => Uint8Array.of(1, 0x04, 0xe2), decode })).toBe(1250)
+})
+
 test('a thrown array is stored by its beginning: the text of all its holes would block the process', () => {
   const list = Object.assign(['bad'], { length: 1_000_000 })
   expect(JSON.parse(String(storedError(list, LIMIT).body)).message).toMatch(/^bad,{99}$/)

@@ -100,6 +100,14 @@ describe.each([
     expect(signal.reason).toBeUndefined()
   })
 
+  test('I45 keeps its signal in the longest invocation, though its one lease is counted with drift', async () => {
+    const { world, store, contextFor } = await onDynamoDB()
+    await world.advance(10)
+    const signal = await begin({ store, leaseMs: 3_600_000, context: contextFor(900_000) })
+    await world.advance(899_490)
+    expect(signal.reason).toBeUndefined()
+  })
+
   test('L1 outlasts the slow answer to another request', async () => {
     const { world, store, wire } = await onDynamoDB()
     await world.advance(20)

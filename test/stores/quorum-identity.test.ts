@@ -679,7 +679,10 @@ describe('admitMembers', () => {
     const runtime = world.client()
     const standstill = Promise.withResolvers<void>()
     const list = database('c').list.bind(database('c'))
-    vi.spyOn(database('c'), 'list').mockImplementationOnce((query) => standstill.promise.then(() => list(query)))
+    // The first page only tells whether the list is whole.
+    vi.spyOn(database('c'), 'list')
+      .mockImplementationOnce(list)
+      .mockImplementationOnce((query) => standstill.promise.then(() => list(query)))
     const first = admitMembers(members('xbc'), { runtime }).catch((error) => error)
     await world.advance(1000)
     expect((await world.run(admitMembers(members('xbc'), { runtime }))).members).toEqual([1])
@@ -767,7 +770,9 @@ describe('admitMembers', () => {
     const c = database('c')
     const list = c.list.bind(c)
     const purged: number[] = []
-    vi.spyOn(c, 'list').mockImplementation((query) => list(query).finally(async () => purged.push(await c.purge(100))))
+    vi.spyOn(c, 'list')
+      .mockImplementationOnce(list)
+      .mockImplementation((query) => list(query).finally(async () => purged.push(await c.purge(100))))
     const admitted = await world.run(admitMembers(members('xbc'), { keepMs, runtime: world.client() }))
     expect([admitted.members, purged]).toEqual([[1], [2]])
   })

@@ -220,20 +220,38 @@ test.skipIf(missing)('admitMembers refuses to copy one shard of a member for all
   const members = await quorumAfterLoss('admit:')
   await expect(admitMembers(members, { requestTimeoutMs: PATIENT.requestTimeoutMs })).rejects.toMatchObject({
     code: 'CONFIG_INVALID',
-    message: expect.stringContaining('may be one of several primaries'),
+    message: expect.stringContaining('Member 1 may be one of several primaries'),
   })
 })
 
-test.skipIf(missing)('the list of a cluster’s only primary is whole, if it may say that it is the only one', async () => {
-  const { server, admin } = await startPrimary([0, 16_383])
-  onTestFinished(() => server.stop())
-  onTestFinished(() => admin.disconnect())
-  await expect.poll(() => admin.cluster('INFO')).toContain('cluster_state:ok')
-  const isPartial = async () => (await redisRows({ client: admin }).list?.({ prefix: '', from: undefined, most: 1 }))?.isPartial
-  expect(await isPartial()).toBe(false)
-  await admin.acl('SETUSER', 'default', '-cluster')
-  expect(await isPartial()).toBe(true)
+test.skipIf(missing)('admitMembers gives no vote to one shard either: the others may have records', async () => {
+  await clusterStore('emptied:')
+  const others = [new MemoryRows(Date.now), new MemoryRows(Date.now)]
+  await pay(quorumStore([redisRows({ client: newCluster(), prefix: 'emptied:' }), ...others], PATIENT), 'founding', [])
+  const { admin } = slotOf(`emptied:${IDENTITY_KEY}`) < 8192 ? first : second
+  for (const key of await admin.keys('emptied:*')) await admin.del(key)
+  await expect(
+    admitMembers([redisRows({ client: admin, prefix: 'emptied:' }), ...others], { requestTimeoutMs: PATIENT.requestTimeoutMs }),
+  ).rejects.toThrow('Member 1 may be one of several primaries')
 })
+
+test.skipIf(missing)(
+  'the list of a cluster’s only primary is whole, if it has all slots and may say that it is the only one',
+  async () => {
+    const { server, admin } = await startPrimary([0, 16_383])
+    onTestFinished(() => server.stop())
+    onTestFinished(() => admin.disconnect())
+    await expect.poll(() => admin.cluster('INFO')).toContain('cluster_state:ok')
+    const isPartial = async () => (await redisRows({ client: admin }).list?.({ prefix: '', from: undefined, most: 1 }))?.isPartial
+    expect(await isPartial()).toBe(false)
+    await admin.call('CLUSTER', 'DELSLOTS', slotOf('alonce:a'))
+    expect(await isPartial()).toBe(true)
+    await admin.call('CLUSTER', 'ADDSLOTS', slotOf('alonce:a'))
+    await expect.poll(isPartial).toBe(false)
+    await admin.acl('SETUSER', 'default', '-cluster')
+    expect(await isPartial()).toBe(true)
+  },
+)
 
 test.skipIf(missing)('admitMembers copies a shard that has all keys, by the hash tag in their prefix', async () => {
   const members = await quorumAfterLoss('{admit}:')

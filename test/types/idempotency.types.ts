@@ -126,6 +126,7 @@ export const reconciled: Promise<string> = withIdempotency(
 export const t3 = withIdempotency({ store, operation: 'x', key: 'k', onCrash: { reconcile: () => 'rerun' } }, () => 1)
 
 const bytes: Codec = { id: 'bytes', encode: (value) => value as Uint8Array, decode: (encoded) => encoded }
+// @ts-expect-error it gets no Buffer
 export const ofBuffer: Codec = { ...bytes, decode: (encoded: Buffer) => encoded.toString() }
 export const shared = {
   store,

@@ -59,6 +59,8 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
       'members',
       'must list their rows, or records would be lost. With a keepMs, wait for it, and set hasWaited.',
     )
+  // Before any repair, which would meet a shard's refusals first.
+  for (const [seat, member] of members.entries()) refuseShard(await member.list?.({ prefix: '', from: undefined, most: 1 }), seat)
   for (const shown of emptied) await refuseRecords(shown.member, all.indexOf(shown))
   // Their rows tell at the end that they have not lost their data once more, with records that came after the copy.
   const marked = await Promise.all(emptied.map(withRow))
@@ -71,7 +73,7 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   let rows = 0
   for (const shown of others) {
     const { member } = shown
-    for await (const keys of keysOf(shown, pageRows)) {
+    for await (const keys of keysOf(shown, all.indexOf(shown), pageRows)) {
       await Promise.all(keys.map((key) => quorum.repair(key).catch((error) => Promise.reject(naming(key, error)))))
       rows += keys.length
       callHook('onProgress', () => onProgress?.(rows))
@@ -123,14 +125,15 @@ function checkedRoster(all: readonly Shown[], keepMs: number | undefined): Roste
   return roster
 }
 
-async function* keysOf({ member, id }: Shown, most: number): AsyncGenerator<readonly string[]> {
+async function* keysOf({ member, id }: Shown, seat: number, most: number): AsyncGenerator<readonly string[]> {
   if (!member.list) return
   let from: string | undefined
   // Under the prefix `shop:`, Redis lists the rows of `shop:eu:` too. Another quorum has its own identity there.
   const [identities, withRecords] = [new Map<string, string>(), new Set<string>()]
   do {
-    const { rows, next, isPartial } = await member.list({ prefix: '', from, most })
-    if (isPartial) throw listsOthers(ONE_SHARD)
+    const page = await member.list({ prefix: '', from, most })
+    refuseShard(page, seat)
+    const { rows, next } = page
     for (const row of rows) {
       if (isRegister(row)) withRecords.add(prefixOf(row.key))
       else if (row.key.endsWith(IDENTITY_KEY)) identities.set(row.key.slice(0, -IDENTITY_KEY.length), row.body)
@@ -155,9 +158,13 @@ async function assertLoads(
   if (!row && purgeAtMs > now.latest) throw listsOthers(`${member.name} does not find "${key}"`)
 }
 
-const ONE_SHARD =
-  'a member may be one of several primaries of a Redis Cluster. If it is the only one, allow CLUSTER|INFO. ' +
-  'If not, wait for keepMs, and call admitMembers with the Cluster of ioredis and hasWaited'
+function refuseShard(page: ListedRows | undefined, seat: number): void {
+  if (!page?.isPartial) return
+  throw new AlonceError(
+    'CONFIG_INVALID',
+    `Member ${seat + 1} may be one of several primaries of a Redis Cluster, whose other records would be missed. If it is the only one, allow CLUSTER|INFO. If not, wait for keepMs, and call admitMembers with the Cluster of ioredis and hasWaited.`,
+  )
+}
 
 const listsOthers = (sign: string): AlonceError => configInvalid('members', `must list the rows that they load: ${sign}.`)
 

@@ -146,7 +146,7 @@ export interface ListedRows {
   /** Where the next page begins; `undefined`: this is the last one. */
   readonly next: string | undefined
   readonly now: Interval
-  /** Other servers may have rows that this list leaves out. It is enough to say so on the first page. Default: `false`. */
+  /** Other servers may have rows that this list leaves out. It is enough to say so on the first page and the last. Default: `false`. */
   readonly isPartial?: boolean | undefined
 }
 
