@@ -136,6 +136,20 @@ describe.each([
     expect(signal.reason).toMatchObject({ code: 'LEASE_EXPIRED' })
   })
 
+  test('L1 believes its own count by two seconds at most: a stop that it has missed may hide in a wide interval', async () => {
+    const world = new World()
+    const rows = new MemoryRows(() => world.now)
+    const store = rowStore(rows, { runtime: world.client() })
+    const signal = await begin({ store })
+    const signalAfter = async (aheadMs: number) => {
+      vi.spyOn(rows, 'load').mockResolvedValueOnce({ row: undefined, now: { earliest: world.now, latest: world.now + aheadMs } })
+      await askForAnother(store)
+      return () => signal.throwIfAborted()
+    }
+    expect(await signalAfter(60_900)).not.toThrow()
+    expect(await signalAfter(61_100)).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED' }))
+  })
+
   describe('goes by the store as soon as its own count is in doubt:', () => {
     async function onRows() {
       const world = new World()
