@@ -352,3 +352,16 @@ test.skipIf(missing).each([
   await expect(client.sendCommand(['GET', 'foo'])).rejects.toThrow(`MOVED 12182 127.0.0.1:${second.port}`)
   await expect.poll(connection).toBeGreaterThan(Number(before))
 })
+
+test.skipIf(missing)(
+  'the last page of a shard’s list says that it is partial: the cluster may have grown meanwhile',
+  async () => {
+    const store = await clusterStore('paged:')
+    for (const key of ORDERS) await pay(store, key, [])
+    const rows = redisRows({ client: first.admin, prefix: 'paged:' })
+    const pageFrom = async (from?: string) => (await rows.list?.({ prefix: '', from, most: 1 })) ?? expect.unreachable()
+    let page = await pageFrom((await pageFrom()).next ?? expect.unreachable())
+    while (page.next !== undefined) page = await pageFrom(page.next)
+    expect(page.isPartial).toBe(true)
+  },
+)
