@@ -1,3 +1,4 @@
+import { join } from 'node:path'
 import { Cluster, Redis } from 'ioredis'
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
 import { diagnose } from '../../lib/cli/rows/doctor.ts'
@@ -17,6 +18,7 @@ import type { Store } from '../../lib/stores/store.ts'
 import { openStore } from '../../lib/stores/url.ts'
 import { freePort } from '../../scripts/dynamodb-local.ts'
 import { type Server, startRedis } from '../../scripts/servers.ts'
+import { alonce, newFolder } from '../server/running.ts'
 import { MemoryRows } from '../support/memory-rows.ts'
 import { PATIENT } from '../support/patience.ts'
 import { serverMissing } from '../support/servers.ts'
@@ -222,6 +224,13 @@ test.skipIf(missing)('admitMembers refuses to copy one shard of a member for all
     code: 'CONFIG_INVALID',
     message: expect.stringContaining('Member 1 may be one of several primaries'),
   })
+})
+
+test.skipIf(missing)('alonce admit refuses a shard too, with status 2', async () => {
+  await clusterStore('command:')
+  const files = [1, 2].map(() => `sqlite:${join(newFolder(), 'member.db')}`)
+  const { status, err } = await alonce(['admit', '--yes', '--store', `quorum: ${first.server.url} ${files.join(' ')}`])
+  expect([status, err]).toEqual([2, expect.stringContaining('Member 1 may be one of several primaries')])
 })
 
 test.skipIf(missing)('admitMembers gives no vote to one shard either: the others may have records', async () => {

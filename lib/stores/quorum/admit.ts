@@ -49,6 +49,8 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   wholeNumber('pageRows', pageRows, [1, 1000])
   callable('onProgress', onProgress)
   checkQuorum(members, ofQuorum)
+  // Before any load, which a shard may refuse with less help.
+  for (const [seat, member] of members.entries()) refuseShard(await member.list?.({ prefix: '', from: undefined, most: 1 }), seat)
   const all = await Promise.all(members.map(identityOf))
   const roster = checkedRoster(all, options.keepMs)
   const emptied = all.filter((shown) => !isOn(roster, shown))
@@ -59,8 +61,6 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
       'members',
       'must list their rows, or records would be lost. With a keepMs, wait for it, and set hasWaited.',
     )
-  // Before any repair, which would meet a shard's refusals first.
-  for (const [seat, member] of members.entries()) refuseShard(await member.list?.({ prefix: '', from: undefined, most: 1 }), seat)
   for (const shown of emptied) await refuseRecords(shown.member, all.indexOf(shown))
   // Their rows tell at the end that they have not lost their data once more, with records that came after the copy.
   const marked = await Promise.all(emptied.map(withRow))
