@@ -92,6 +92,18 @@ test('I22 an operation: given back, completed, replayed digit by digit, and shar
   expect(await ask('/v1/operations/charge/p%2F1')).toMatchObject({ status: 'completed', result: long })
 })
 
+test('a stored error comes with what tells a decline, and a result that was not kept as an error too', async () => {
+  const { ask, store } = await served()
+  const options = { store, operation: 'charge', onError: 'store', onEvent: () => undefined } as const
+  const told = { name: 'ProviderError', message: 'No.', code: 'card_declined', status: 402, statusCode: 402 }
+  const declined = Object.assign(new Error(), told, { headers: { 'x-account': 'ann' } })
+  await expect(withIdempotency({ ...options, key: 'declined' }, () => Promise.reject(declined))).rejects.toBe(declined)
+  await withIdempotency({ ...options, key: 'paid' }, async () => 1n)
+  const begin = (key: string) => ask(`/v1/operations/charge/${key}/begin`, { owner: 'a' })
+  expect((await begin('declined')).error).toEqual(told)
+  expect(await begin('paid')).toMatchObject({ code: 200, status: 'completed', error: { code: 'RESULT_NOT_SERIALIZABLE' } })
+})
+
 test.each([
   ['crashes', false, false],
   ['fails', false, true],

@@ -26,7 +26,10 @@ const ANSWER = {
     attempt: whole('1 for the first.'),
     downstreamKey: text('The same for every attempt: the idempotency key for your payment provider.'),
     result: { description: 'As it was stored.' },
-    error: { type: 'object', description: 'Instead of result: the name and message of an error that the library has stored.' },
+    error: {
+      type: 'object',
+      description: 'Instead of result: a stored error’s name and message, and any code, status and statusCode.',
+    },
     maybeApplied: { type: 'boolean', description: 'Whether this request may have been applied.' },
   },
 }

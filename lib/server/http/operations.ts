@@ -65,8 +65,8 @@ async function completed(stored: StoredResult, reserve: Reserve): Promise<Said> 
   reserve(unfoldedBytes(stored))
   const recalled = await recall(stored, exactJson, '').catch((error: unknown) => ({ kind: 'rethrow', error }) as const)
   if (recalled.kind === 'replay') return { status: 'completed', result: recalled.value ?? null }
-  const { name, message } = recalled.error as Error
-  return { status: 'completed', error: { name, message } }
+  const { name, message, code, status, statusCode } = Object(recalled.error)
+  return { status: 'completed', error: { name, message, code, status, statusCode } }
 }
 
 /** Gzip ends with that number (RFC 1952). */
