@@ -1131,7 +1131,8 @@ test.each([
   ['restore', 'raft://:hunter2@db:7420'],
   ['ls', '--url=redis://db?password=hunter2'],
 ])('a URL in the wrong place is not printed: %s %s', async (...args) => {
-  const ended = spawnSync(process.execPath, [PROGRAM, ...args], { encoding: 'utf8' })
+  // Not in the checkout: a restore that fails leaves its folder reserved, and no server starts there.
+  const ended = spawnSync(process.execPath, [PROGRAM, ...args], { encoding: 'utf8', cwd: folder })
   expect(ended).toMatchObject({ status: 2, stderr: expect.stringContaining('://…') })
   expect(ended.stderr).not.toContain('hunter2')
 })
