@@ -3,6 +3,7 @@ import { detached, isPlain, readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
 import type { StoredResult } from '../records/record.ts'
+import { MAX_PLAIN_BYTES, pack, unpack } from './packing.ts'
 
 /** What a call gets that need not run: the value again, or the error again. */
 export type Recalled =
@@ -254,47 +255,3 @@ function inheritsMembers(value: object): boolean {
 }
 
 export const nameOf = (value: object | symbol): string => value.constructor?.name || 'class instance'
-
-/** Below this, gzip saves nothing that anybody pays for. */
-const GZIP_ABOVE_BYTES = 1024
-/** Above this, gzip leaves the event loop alone: others' renewals are waiting there. */
-const GZIP_ASYNC_ABOVE_BYTES = 262_144
-/** What a result may unfold to: a damaged or hostile record must not fill the memory. */
-export const MAX_PLAIN_BYTES = 67_108_864
-
-export interface Packed {
-  readonly gzipped: boolean
-  readonly bytes: Uint8Array
-}
-
-export async function pack(plain: Uint8Array): Promise<Packed> {
-  if (plain.byteLength > GZIP_ABOVE_BYTES) {
-    const bytes = await compress(plain)
-    if (bytes.byteLength < plain.byteLength) return { gzipped: true, bytes }
-  }
-  return { gzipped: false, bytes: plain }
-}
-
-/** @throws Error of zlib when the bytes are damaged or unfold to more than `MAX_PLAIN_BYTES` */
-export async function unpack({ gzipped, bytes }: Packed): Promise<Uint8Array> {
-  // A copy: a codec that takes their `buffer` would find others' results in Node's pool.
-  const copy = new Uint8Array(gzipped ? await expand(bytes) : bytes)
-  // Their own `toString()` would make a list of numbers. But no `Buffer`, whose `slice()` does not copy.
-  return Object.defineProperty(copy, 'toString', { value: (encoding?: BufferEncoding) => Buffer.from(copy).toString(encoding) })
-}
-
-/** Loaded with the first result that needs it: most never do, and it costs every cold start milliseconds. A snapshot or a cache of bytecode has no `import()`. */
-const loadZlib = (): typeof import('node:zlib') => process.getBuiltinModule('node:zlib')
-
-async function compress(plain: Uint8Array): Promise<Uint8Array> {
-  const { gzip, gzipSync } = loadZlib()
-  if (plain.byteLength <= GZIP_ASYNC_ABOVE_BYTES) return gzipSync(plain)
-  return new Promise((resolve, reject) => gzip(plain, (error, bytes) => (error ? reject(error) : resolve(bytes))))
-}
-
-async function expand(bytes: Uint8Array): Promise<Uint8Array> {
-  const { gunzip, gunzipSync } = loadZlib()
-  const limit = { maxOutputLength: MAX_PLAIN_BYTES }
-  if (bytes.byteLength <= GZIP_ASYNC_ABOVE_BYTES) return gunzipSync(bytes, limit)
-  return new Promise((resolve, reject) => gunzip(bytes, limit, (error, plain) => (error ? reject(error) : resolve(plain))))
-}

@@ -1,19 +1,11 @@
+import { deepStrictEqual } from 'node:assert'
 import { runInNewContext } from 'node:vm'
 import { gzipSync } from 'node:zlib'
 import { makeIdempotent } from 'alonce'
 import { memoryStore } from 'alonce/memory'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import {
-  type Codec,
-  jsonCodec,
-  MAX_PLAIN_BYTES,
-  pack,
-  recall,
-  storedError,
-  storedValue,
-  unpack,
-  unstorable,
-} from '../../lib/idempotency/result-encoding.ts'
+import { MAX_PLAIN_BYTES, pack, unpack } from '../../lib/idempotency/packing.ts'
+import { type Codec, jsonCodec, recall, storedError, storedValue, unstorable } from '../../lib/idempotency/result-encoding.ts'
 import type { StoredResult } from '../../lib/records/record.ts'
 
 const LIMIT = 6 * 1024 * 1024
@@ -50,6 +42,18 @@ test.each([100, 3000, 300_000])(
 test.each([8, 3000])('a codec that reads %i bytes with toString() gets its text back, not a list of numbers', async (size) => {
   const codec: Codec = { id: 'text', encode: (value) => Buffer.from(String(value)), decode: (bytes) => bytes.toString() }
   expect(await again(text(size), codec)).toBe(text(size))
+})
+
+test.each<[string, (bytes: Uint8Array) => Uint8Array]>([
+  ['subarray', (bytes) => bytes.subarray(1)],
+  ['slice', (bytes) => bytes.slice(1)],
+  ['slice of a subarray', (bytes) => bytes.subarray(0).slice(1)],
+  ['filter', (bytes) => bytes.filter((byte) => byte !== 0)],
+  ['map', (bytes) => bytes.map((byte) => byte).subarray(1)],
+])('a codec that cuts off a mark gets its text from the %s too, and bytes that equal plain ones', async (_way, cut) => {
+  const encode = (value: unknown) => Buffer.from(`\0${value}`)
+  expect(await again('declined', { id: 'marked', encode, decode: (bytes) => cut(bytes).toString() })).toBe('declined')
+  deepStrictEqual(await again('A', { id: 'marked', encode, decode: cut }), Uint8Array.of(65))
 })
 
 test('a codec’s slice() of its bytes is a copy, as their type says: a view of its buffer begins there', async () => {

@@ -1,0 +1,59 @@
+/** Below this, gzip saves nothing that anybody pays for. */
+const GZIP_ABOVE_BYTES = 1024
+/** Above this, gzip leaves the event loop alone: others' renewals are waiting there. */
+const GZIP_ASYNC_ABOVE_BYTES = 262_144
+/** What a result may unfold to: a damaged or hostile record must not fill the memory. */
+export const MAX_PLAIN_BYTES = 67_108_864
+
+export interface Packed {
+  readonly gzipped: boolean
+  readonly bytes: Uint8Array
+}
+
+export async function pack(plain: Uint8Array): Promise<Packed> {
+  if (plain.byteLength > GZIP_ABOVE_BYTES) {
+    const bytes = await compress(plain)
+    if (bytes.byteLength < plain.byteLength) return { gzipped: true, bytes }
+  }
+  return { gzipped: false, bytes: plain }
+}
+
+/** @throws Error of zlib when the bytes are damaged or unfold to more than `MAX_PLAIN_BYTES` */
+export async function unpack({ gzipped, bytes }: Packed): Promise<Uint8Array> {
+  // A copy: a codec that takes their `buffer` would find others' results in Node's pool.
+  return withText(new Uint8Array(gzipped ? await expand(bytes) : bytes))
+}
+
+/**
+ * Their own `toString()` would make a list of numbers, and so would that of a part of them. But no `Buffer`, whose `slice()` does not
+ * copy, and no other subclass: a replay with such bytes would not equal the first result.
+ */
+function withText(bytes: Uint8Array): Uint8Array {
+  for (const name of ['subarray', 'slice', 'map', 'filter'] as const)
+    Object.defineProperty(bytes, name, {
+      value(this: Uint8Array, ...args: unknown[]) {
+        return withText(Reflect.apply(Uint8Array.prototype[name], this, args))
+      },
+    })
+  return Object.defineProperty(bytes, 'toString', {
+    value(this: Uint8Array, encoding?: BufferEncoding) {
+      return Buffer.from(this).toString(encoding)
+    },
+  })
+}
+
+/** Loaded with the first result that needs it: most never do, and it costs every cold start milliseconds. A snapshot or a cache of bytecode has no `import()`. */
+const loadZlib = (): typeof import('node:zlib') => process.getBuiltinModule('node:zlib')
+
+async function compress(plain: Uint8Array): Promise<Uint8Array> {
+  const { gzip, gzipSync } = loadZlib()
+  if (plain.byteLength <= GZIP_ASYNC_ABOVE_BYTES) return gzipSync(plain)
+  return new Promise((resolve, reject) => gzip(plain, (error, bytes) => (error ? reject(error) : resolve(bytes))))
+}
+
+async function expand(bytes: Uint8Array): Promise<Uint8Array> {
+  const { gunzip, gunzipSync } = loadZlib()
+  const limit = { maxOutputLength: MAX_PLAIN_BYTES }
+  if (bytes.byteLength <= GZIP_ASYNC_ABOVE_BYTES) return gunzipSync(bytes, limit)
+  return new Promise((resolve, reject) => gunzip(bytes, limit, (error, plain) => (error ? reject(error) : resolve(plain))))
+}
