@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { AlonceError } from '../errors.ts'
 import type { GroupRecord } from '../raft/group/record.ts'
+import { readFully } from '../raft/log/disk.ts'
 import { systemClock } from '../runtime.ts'
 import { failureError } from '../stores/raft/refusals.ts'
 import type { Member } from './service.ts'
@@ -76,11 +77,13 @@ async function* piecesOf(path: string): AsyncGenerator<Buffer, void, void> {
   const hash = createHash('sha256')
   const unfit = (why: string): AlonceError => new AlonceError('STORE_SCHEMA', `${path} ${why}`)
   const damaged = 'is damaged or incomplete. Take another backup.'
-  let { size: left } = await file.stat()
+  const { size } = await file.stat()
+  let left = size
   const take = async (bytes: number): Promise<Buffer> => {
     if (bytes > left) throw unfit(damaged)
+    const buffer = await readFully(file, size - left, bytes)
+    if (buffer.length < bytes) throw unfit(damaged)
     left -= bytes
-    const { buffer } = await file.read(Buffer.alloc(bytes), 0, bytes, null)
     hash.update(buffer)
     return buffer
   }

@@ -82,7 +82,7 @@ function diskFile(handle: FileHandle): DiskFile {
 }
 
 /** One read may return less than was asked for; only at the end of the file it returns nothing. */
-async function readFully(handle: FileHandle, offset: number, bytes: number): Promise<Uint8Array> {
+export async function readFully(handle: FileHandle, offset: number, bytes: number): Promise<Buffer> {
   const buffer = Buffer.allocUnsafe(bytes)
   let read = 0
   while (read < buffer.length) {
