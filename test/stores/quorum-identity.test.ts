@@ -777,6 +777,13 @@ describe('admitMembers', () => {
     expect([admitted.members, purged]).toEqual([[1], [2]])
   })
 
+  test('O14 needs no list of the member that has lost its data: nothing is copied from it', async () => {
+    const { world, database, members, paidWithoutB } = stage()
+    await paidWithoutB()
+    vi.spyOn(database('x'), 'list').mockRejectedValue(unanswered('x', new Error('closed'), false))
+    expect(await world.run(admitMembers(members('xbc'), { runtime: world.client() }))).toMatchObject({ members: [1] })
+  })
+
   test('O14 does not believe a list that misses rows', async () => {
     const { world, database, members, paidWithoutB } = stage()
     await paidWithoutB()

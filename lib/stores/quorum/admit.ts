@@ -2,7 +2,7 @@ import { callable, flag, refuseUnknown, wholeNumber } from '../../check.ts'
 import { AlonceError, configInvalid, isAlonceError } from '../../errors.ts'
 import { callHook } from '../../events.ts'
 import { type ListedRows, type Rows, unanswered } from '../rows/rows.ts'
-import { sampleOf } from './found.ts'
+import { pageOf, sampleOf } from './found.ts'
 import {
   countOn,
   IDENTITY_KEY,
@@ -50,7 +50,8 @@ export async function admitMembers(members: readonly Rows[], options: AdmitOptio
   callable('onProgress', onProgress)
   checkQuorum(members, ofQuorum)
   // Before any load, which a shard may refuse with less help.
-  for (const [seat, member] of members.entries()) refuseShard(await member.list?.({ prefix: '', from: undefined, most: 1 }), seat)
+  for (const [seat, member] of members.entries())
+    refuseShard(await pageOf(member, { prefix: '', from: undefined, most: 1 }), seat)
   const all = await Promise.all(members.map(identityOf))
   const roster = checkedRoster(all, options.keepMs)
   const emptied = all.filter((shown) => !isOn(roster, shown))

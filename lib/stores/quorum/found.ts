@@ -75,7 +75,7 @@ async function contentsOf(members: readonly Rows[]): Promise<readonly Content[]>
 const LIST_TRIES = 3
 
 /** `undefined` if it may not list, has other keys under its prefix, or answers all but lists, as a proxy without `SCAN` does. */
-async function pageOf(member: Rows, query: ListRows): Promise<ListedRows | undefined> {
+export async function pageOf(member: Rows, query: ListRows): Promise<ListedRows | undefined> {
   for (let tries = 0; tries < LIST_TRIES; tries++) {
     try {
       return await member.list?.(query)
