@@ -117,7 +117,11 @@ export function signOfOthers(): string | undefined {
   // Only a process with a channel to its parent can be a cluster's worker: all others need not load the module.
   if (process.connected && (process.getBuiltinModule('node:cluster') as unknown as Cluster).isWorker)
     return 'this is a worker of a cluster'
-  return process.env['NODE_ENV'] === 'production' ? 'NODE_ENV is "production"' : undefined
+  const mode = process.env['NODE_ENV']
+  // Test runners give each file a thread.
+  if (mode !== 'test' && !process.getBuiltinModule('node:worker_threads').isMainThread)
+    return 'this is a worker thread, which counts as a process of its own'
+  return mode === 'production' ? 'NODE_ENV is "production"' : undefined
 }
 
 /** Resolves after `ms`, or as soon as `signal` aborts; the caller checks the signal. */

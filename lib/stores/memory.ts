@@ -9,7 +9,7 @@ import { readClock } from './server-clock.ts'
 import type { Capabilities, Store } from './store.ts'
 
 export interface MemoryStoreOptions {
-  /** No other process does the same work as this one: so do not warn of them. Default: `false`. */
+  /** No other process or worker thread does the same work as this one: so do not warn of them. Default: `false`. */
   readonly oneProcess?: boolean | undefined
   /** Clock, randomness and timers. Default: the system's. */
   readonly runtime?: Runtime | undefined

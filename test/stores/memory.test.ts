@@ -157,6 +157,13 @@ describe('the memory store warns where other processes seem to do the same work'
     expect(await printed([join(import.meta.dirname, 'memory-in-cluster.process.ts')], {})).toContain('worker of a cluster')
   })
 
+  test('in a worker thread, but not in that of a test runner', async () => {
+    const work = `import(${JSON.stringify(import.meta.resolve('../../lib/stores/memory.ts'))}).then((module) => module.memoryStore())`
+    const args = ['-e', `new worker_threads.Worker(${JSON.stringify(work)}, { eval: true })`]
+    expect(await printed(args, {})).toContain('worker thread')
+    expect(await printed(args, { NODE_ENV: 'test' })).toBe('')
+  })
+
   test.each([
     [{}, ''],
     [{ NODE_ENV: 'test' }, ''],
