@@ -8,7 +8,7 @@ import { CLEAR_LINE, printable, widthOf } from './format.ts'
 import { STATUS, UsageError } from './host.ts'
 import { lockKeyOf, lockNameOf } from './key-arguments.ts'
 import { type GivenOutcome, outcomeOf } from './outcome.ts'
-import { type RecordView, recordText, viewOf } from './record-view.ts'
+import { type OnceView, type RecordView, recordText, viewOf } from './record-view.ts'
 import type { Session } from './session.ts'
 
 export interface AuditOptions {
@@ -91,13 +91,22 @@ const RETRY: Intervention = {
   commandOf: (decision) => ({ type: 'once.unhold', ...decision }),
 }
 
+const AS_SUCCESS = 'A result passes for a success: an operation around it would go on.'
+const whyNoValue = ({ result }: OnceView): string =>
+  result?.form === 'error'
+    ? `It is completed, and its callers get an error. ${AS_SUCCESS}`
+    : 'Its function has returned, but the result could not be stored, so its callers get an error.'
+
 const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleOptions): Intervention => ({
   question: `Settle this operation? It does not run again, and every call gets the ${result.form === 'error' ? 'error' : 'result'} that you gave.`,
   done: 'settled',
-  consequence: (shown) =>
-    shown.kind === 'once' && shown.checkpoints.length > 0
-      ? `The record no longer tells that it had these checkpoints: ${printable(shown.checkpoints.join(', '))}`
-      : undefined,
+  consequence: (shown) => {
+    if (shown.kind !== 'once') return undefined
+    if (shown.result?.form === 'error' && result.form === 'value')
+      return `Its callers got an error until now. ${AS_SUCCESS} If that was wrong, settle it --again with an --error.`
+    if (shown.checkpoints.length === 0) return undefined
+    return `The record no longer tells that it had these checkpoints: ${printable(shown.checkpoints.join(', '))}`
+  },
   obstacle: (view, record) => {
     const { state, fence, intervention } = view
     if (state === 'stuck' || state === 'expired') return undefined
@@ -106,7 +115,7 @@ const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleO
     if (state !== 'completed')
       return 'There is nothing to settle: the record is free, and the next call runs. If "alonce retry" or "forget" has freed it, that can’t be taken back.'
     if (view.kind === 'once' && view.result?.form !== 'value' && intervention?.fence !== fence)
-      return again ? undefined : 'It is completed, and its callers get an error. To replace it from now on, add --again.'
+      return again ? undefined : `${whyNoValue(view)} To replace it from now on, add --again.`
     // What an operator has settled, an operator may correct.
     if (intervention?.fence !== fence)
       return `There is nothing to settle: the operation is completed.${again ? ' --again corrects only what was settled, and not after "fences raise".' : ''}`

@@ -28,7 +28,7 @@ function parseError(text: string, maxBytes: number): StoredResult {
   const stored = storedError(error, maxBytes)
   if (given.name && isDeepStrictEqual(jsonCodec.decode(stored.body as Uint8Array), error)) return stored
   throw new UsageError(
-    `--error must be JSON with a name, such as '{"name":"CardDeclined"}'. It may have a message, a code, and a number as status or statusCode: other members are not stored.`,
+    `--error must be JSON with a name, such as '{"name":"CardDeclined"}'. It may have a message, a code, a number as status or statusCode, expose and headers: other members are not stored.`,
   )
 }
 

@@ -1,9 +1,10 @@
 import { randomUUID } from 'node:crypto'
 import { DeleteTableCommand, PutItemCommand } from '@aws-sdk/client-dynamodb'
+import { idempotentKinesisBatch } from 'alonce/batch'
 import { describe, expect, test } from 'vitest'
 import type { OnceView, RecordView } from '../../lib/cli/record-view.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
-import { acquireLock, withIdempotency } from '../../lib/index.ts'
+import { acquireLock, makeIdempotent, withIdempotency } from '../../lib/index.ts'
 import { fetchIdempotency } from '../../lib/middleware/http/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { Fence } from '../../lib/records/record.ts'
@@ -110,7 +111,7 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect((await cli.run('ls', '--all')).out).toContain('error replayed')
     const settle = ['settle', 'refund', 'r-1', '--result', '"booked by hand"', ...WHY]
     expect(await cli.run(...settle)).toMatchObject({ status: 4, err: expect.stringContaining('--again') })
-    expect(await cli.run(...settle, '--again')).toMatchObject({ status: 0, err: '' })
+    expect(await cli.run(...settle, '--again')).toMatchObject({ status: 0, err: expect.stringContaining('for a success') })
     expect([await refund(), charges]).toEqual(['booked by hand', 1])
   })
 
@@ -166,10 +167,40 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect([await refund(), seen]).toEqual([{ id: 're_1' }, []])
   })
 
+  test('settle says that a function has succeeded whose result could not be stored: it is no decline', async () => {
+    const cli = await newCli()
+    await withIdempotency({ store: cli.store, operation: 'refund', key: 'r-1', onEvent: () => undefined }, async () => 1n)
+    expect(await cli.run('settle', 'refund', 'r-1', '--error', '{"name":"Declined"}', ...WHY)).toMatchObject({
+      status: 4,
+      err: expect.stringMatching(/has returned.*--again/),
+    })
+  })
+
+  test('docs/guides/queues.md: the batch’s record is settled, and the decline of the operation within it stays', async () => {
+    const cli = await newCli()
+    const options = { store: cli.store, key: () => 'r-1', onEvent: () => undefined }
+    const pay = makeIdempotent(() => Promise.reject(new Error('Declined')), { ...options, operation: 'pay', onError: 'store' })
+    const shipped: unknown[] = []
+    const handler = idempotentKinesisBatch(async () => void shipped.push(await pay()), {
+      ...options,
+      operation: 'order',
+      onRecordFailure: () => undefined,
+    })
+    const event = {
+      Records: [{ eventID: 'e', eventSource: 'aws:kinesis', kinesis: { sequenceNumber: '1', partitionKey: 'a', data: '' } }],
+    }
+    expect((await handler(event, undefined)).batchItemFailures).toHaveLength(1)
+    // The only stored error is that of the inner one.
+    expect((await cli.run('settle', 'pay', 'r-1', '--result', 'undefined', ...WHY)).err).toContain('around it would go on')
+    expect(await cli.run('settle', 'order', 'r-1', '--again', '--result', 'undefined', ...WHY)).toMatchObject({ status: 0 })
+    expect([await handler(event, undefined), shipped]).toEqual([{ batchItemFailures: [] }, []])
+    await expect(pay()).rejects.toThrow('Declined')
+  })
+
   test('settle --error: every call throws it, so a declined payment does not pass for a success', async () => {
     const { cli, refund, seen } = await stuck()
     const settle = (...args: readonly string[]) => cli.run('settle', 'refund', 'r-1', ...args, ...WHY)
-    const error = { name: 'CardDeclined', message: 'No funds', code: 'card_declined', statusCode: 402 }
+    const error = { name: 'CardDeclined', message: 'No funds', code: 'card_declined', statusCode: 402, expose: true }
     expect(await settle('--error', JSON.stringify(error))).toMatchObject({ status: 0 })
     await expect(refund()).rejects.toMatchObject(error)
     expect(await settle('--error', '{"name":"Expired"}')).toMatchObject({
