@@ -99,7 +99,7 @@ function retryAfter(ms: number | undefined): { readonly [name: string]: string }
 
 /** Whether it is an error of Alonce, of this copy of the package or another one, and has this code, or one of these, if given. */
 export function isAlonceError(error: unknown, code?: ErrorCode | readonly ErrorCode[]): error is AlonceError {
-  if (!(error instanceof Error) || !Reflect.has(error, ALONCE)) return false
+  if (!Reflect.has(Object(error), ALONCE)) return false
   // As a filter it gets more: an index, or the arguments of a circuit breaker.
   return !(typeof code === 'string' || Array.isArray(code)) || [code].flat().includes((error as AlonceError).code)
 }

@@ -1,3 +1,4 @@
+import { runInNewContext } from 'node:vm'
 import { describe, expect, test } from 'vitest'
 import { AlonceError, InvariantError, invariant, isAlonceError } from '../lib/errors.ts'
 
@@ -20,6 +21,13 @@ describe('errors', () => {
     expect(new AlonceError('IN_PROGRESS', 'busy').name).toBe('AlonceInProgress')
     expect(new AlonceError('LOCK_HELD', 'held').name).toBe('AlonceLockHeld')
     expect(String(new AlonceError('STORE_UNAVAILABLE', 'gone'))).toBe('AlonceStoreUnavailable: gone')
+  })
+
+  test('are recognised from another realm, whose Error is not ours', () => {
+    const foreign: unknown = runInNewContext(
+      "Object.assign(new Error(), { code: 'LOCK_HELD', [Symbol.for('alonce.error')]: true })",
+    )
+    expect(isAlonceError(foreign, 'LOCK_HELD')).toBe(true)
   })
 
   test('are recognised across two copies of this library, and not by the codes of others', async () => {

@@ -36,8 +36,8 @@ function withText(bytes: Uint8Array): Uint8Array {
       },
     })
   return Object.defineProperty(bytes, 'toString', {
-    value(this: Uint8Array, encoding?: BufferEncoding) {
-      return Buffer.from(this).toString(encoding)
+    value(this: Uint8Array, ...args: Parameters<Buffer['toString']>) {
+      return Buffer.from(this).toString(...args)
     },
   })
 }

@@ -56,6 +56,11 @@ test.each<[string, (bytes: Uint8Array) => Uint8Array]>([
   deepStrictEqual(await again('A', { id: 'marked', encode, decode: cut }), Uint8Array.of(65))
 })
 
+test('a codec that takes its bytes for a Buffer gets the part that it asks toString() for: its mark is no digit', async () => {
+  const decode = (bytes: Uint8Array) => (bytes as Buffer).toString('utf8', 1, 4)
+  expect(await again('250', { id: 'marked', encode: (value) => Buffer.from(`1${value}0`), decode })).toBe('250')
+})
+
 test('a codec’s slice() of its bytes is a copy, as their type says: a view of its buffer begins there', async () => {
   const decode = (bytes: Uint8Array) => new DataView(bytes.slice(1).buffer).getUint16(0)
   expect(await again(1250, { id: 'marked', encode: () => Uint8Array.of(1, 0x04, 0xe2), decode })).toBe(1250)
