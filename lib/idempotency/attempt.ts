@@ -332,7 +332,7 @@ export class Attempt {
     if (this.claim.call.plan.onUnstorable === 'hold') return this.#store(unstorable(code), timing, code)
     this.unstored = 'given-back'
     await this.#abandon(code)
-    return 'failed'
+    return this.claim.lease.hasEndedEarly ? 'uncertain' : 'failed'
   }
 
   /** Never throws but for a broken invariant. */

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
+import { jsonCodec, storedValue } from '../../lib/idempotency/result-encoding.ts'
 import { AlonceError, currentOperation, makeIdempotent, type Store, withIdempotency } from '../../lib/index.ts'
-import type { RecordKey } from '../../lib/records/record.ts'
+import type { Fence, RecordKey } from '../../lib/records/record.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
 import { World } from '../support/world.ts'
@@ -60,3 +61,26 @@ test('V6 an error is not final if the store refuses its second sending: an opera
   const call = withIdempotency(options, () => Promise.reject(declined))
   await expect(world.run(call)).rejects.toMatchObject({ code: 'OUTCOME_UNCERTAIN', cause: declined })
 })
+
+test.each([
+  ['retry', 'declined'],
+  ['hold', 'declined'],
+  ['hold', undefined],
+] as const)(
+  'a late result that can’t be stored yields to the record’s, also with onUnstorable: "retry"; onCrash: %s, settled with %s',
+  async (onCrash, settled) => {
+    const world = new World()
+    const runtime = world.client()
+    const store = memoryStore({ runtime })
+    const options = { store, operation: 'pay', key: 1, timeoutMs: 500, leaseMs: 1000, onCrash, onEvent: () => undefined }
+    const late = withIdempotency({ ...options, onUnstorable: 'retry' }, async (operation) => {
+      await sleep(runtime.timer, 5000)
+      if (!settled) return 1n
+      const result = await storedValue(settled, jsonCodec, 100)
+      const [key, fence] = [operation.key as RecordKey, operation.fence as Fence]
+      await store.execute({ type: 'once.settle', key, fence, owner: 'operator', result, retainMs: 60_000 })
+      return 1n
+    })
+    expect(await world.run<unknown>(late)).toBe(settled ?? 1n)
+  },
+)
