@@ -34,9 +34,9 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
   /** Names the operation, for good: two operations never share a record. At most 128 characters. */
   readonly operation: string
   /**
-   * Names the request: a function of the arguments, such as `(event) => event.paymentId`. (A text would make all calls one.) A part
-   * that is `undefined` or `null` is a missing key (`onMissingKey`). Never change what it returns, nor add or drop `scope`, while
-   * requests can be repeated: records and downstream keys would be others.
+   * Names the request: a function of the arguments, one by one, such as `(event) => event.paymentId`. (A text would make all calls
+   * one.) A part that is `undefined` or `null` is a missing key (`onMissingKey`). Never change what it returns, nor add or drop
+   * `scope`, while requests can be repeated: records and downstream keys would be others.
    */
   readonly key: (...args: A) => KeyPart
   /** Tenant or caller: the same key in two scopes is two operations. A function, as `key`; without a value the call is refused. */
