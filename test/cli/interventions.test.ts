@@ -180,7 +180,7 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     const cli = await newCli()
     const options = { store: cli.store, key: () => 'r-1', onEvent: () => undefined }
     const pay = makeIdempotent(() => Promise.reject(new Error('Declined')), { ...options, operation: 'pay', onError: 'store' })
-    const shipped: unknown[] = []
+    const [shipped, context] = [[] as unknown[], { getRemainingTimeInMillis: () => 600_000 }]
     const handler = idempotentKinesisBatch(async () => void shipped.push(await pay()), {
       ...options,
       operation: 'order',
@@ -189,11 +189,11 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     const event = {
       Records: [{ eventID: 'e', eventSource: 'aws:kinesis', kinesis: { sequenceNumber: '1', partitionKey: 'a', data: '' } }],
     }
-    expect((await handler(event, undefined)).batchItemFailures).toHaveLength(1)
+    expect((await handler(event, context)).batchItemFailures).toHaveLength(1)
     // The only stored error is that of the inner one.
     expect((await cli.run('settle', 'pay', 'r-1', '--result', 'undefined', ...WHY)).err).toContain('around it would go on')
     expect(await cli.run('settle', 'order', 'r-1', '--again', '--result', 'undefined', ...WHY)).toMatchObject({ status: 0 })
-    expect([await handler(event, undefined), shipped]).toEqual([{ batchItemFailures: [] }, []])
+    expect([await handler(event, context), shipped]).toEqual([{ batchItemFailures: [] }, []])
     await expect(pay()).rejects.toThrow('Declined')
   })
 
