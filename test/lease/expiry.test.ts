@@ -151,28 +151,33 @@ describe.each([
   })
 
   describe('goes by the store as soon as its own count is in doubt:', () => {
-    async function onRows() {
+    async function onRows(leaseMs: number) {
       const world = new World()
       const machine = world.client()
       const ahead = { ms: 0 }
       const store = rowStore(new MemoryRows(() => world.now + ahead.ms), { runtime: machine })
-      return { machine, ahead, store, signal: await begin({ store }) }
+      return { machine, ahead, store, signal: await begin({ store, leaseMs }) }
     }
 
-    test('L1 both of its clocks have stood still', async () => {
-      const { ahead, store, signal } = await onRows()
-      ahead.ms = 61_000
+    test.each([60_000, 3000])('L1 both of its clocks have stood still for a lease of %i ms', async (leaseMs) => {
+      const { ahead, store, signal } = await onRows(leaseMs)
+      ahead.ms = leaseMs + 100
       await askForAnother(store)
       expect(() => signal.throwIfAborted()).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED' }))
     })
 
-    test.each([3_600_000, 61_000])(
-      'L1 its wall clock was set back by %i ms before the last answer, and then it was suspended',
-      async (ms) => {
-        const { machine, store, signal } = await onRows()
+    test.each([
+      [3_600_000, 60_000],
+      [61_000, 60_000],
+      // Its margin is less than the two seconds for which a sound count is believed.
+      [3100, 3000],
+    ])(
+      'L1 its wall clock was set back by %i ms before the last answer, and then it was suspended for a lease of %i ms',
+      async (ms, leaseMs) => {
+        const { machine, store, signal } = await onRows(leaseMs)
         machine.wallOffsetMs = -ms
         await askForAnother(store)
-        await machine.suspend(61_000)
+        await machine.suspend(leaseMs + 100)
         expect(() => signal.throwIfAborted()).toThrow(expect.objectContaining({ code: 'LEASE_EXPIRED' }))
       },
     )
