@@ -21,25 +21,33 @@ export async function pack(plain: Uint8Array): Promise<Packed> {
 /** @throws Error of zlib when the bytes are damaged or unfold to more than `MAX_PLAIN_BYTES` */
 export async function unpack({ gzipped, bytes }: Packed): Promise<Uint8Array> {
   // A copy: a codec that takes their `buffer` would find others' results in Node's pool.
-  return withText(new Uint8Array(gzipped ? await expand(bytes) : bytes))
+  return new Uint8Array(gzipped ? await expand(bytes) : bytes)
 }
 
 /**
- * Their own `toString()` would make a list of numbers, and so would that of a part of them. But no `Buffer`, whose `slice()` does not
- * copy, and no other subclass: a replay with such bytes would not equal the first result.
+ * While `decode` runs, `toString()` of the bytes and of their parts makes a text, and no list of numbers. Afterwards they act as plain
+ * ones, which the first result had. No `Buffer` would do: its `slice()` does not copy.
  */
-function withText(bytes: Uint8Array): Uint8Array {
-  for (const name of ['subarray', 'slice', 'map', 'filter'] as const)
-    Object.defineProperty(bytes, name, {
-      value(this: Uint8Array, ...args: unknown[]) {
-        return withText(Reflect.apply(Uint8Array.prototype[name], this, args))
+export async function decodeWithText(bytes: Uint8Array, decode: (bytes: Uint8Array) => unknown): Promise<unknown> {
+  let isDecoding = true
+  function withText(part: Uint8Array): Uint8Array {
+    for (const name of ['subarray', 'slice', 'map', 'filter'] as const)
+      Object.defineProperty(part, name, {
+        value(this: Uint8Array, ...args: unknown[]) {
+          return withText(Reflect.apply(Uint8Array.prototype[name], this, args))
+        },
+      })
+    return Object.defineProperty(part, 'toString', {
+      value(this: Uint8Array, ...args: Parameters<Buffer['toString']>) {
+        return isDecoding ? Buffer.from(this.buffer, this.byteOffset, this.length).toString(...args) : this.join()
       },
     })
-  return Object.defineProperty(bytes, 'toString', {
-    value(this: Uint8Array, ...args: Parameters<Buffer['toString']>) {
-      return Buffer.from(this).toString(...args)
-    },
-  })
+  }
+  try {
+    return await decode(withText(bytes))
+  } finally {
+    isDecoding = false
+  }
 }
 
 /** Loaded with the first result that needs it: most never do, and it costs every cold start milliseconds. A snapshot or a cache of bytecode has no `import()`. */

@@ -3,7 +3,7 @@ import { detached, isPlain, readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { emitWarning, isPromise } from '../events.ts'
 import type { StoredResult } from '../records/record.ts'
-import { MAX_PLAIN_BYTES, pack, unpack } from './packing.ts'
+import { decodeWithText, MAX_PLAIN_BYTES, pack, unpack } from './packing.ts'
 
 /** What a call gets that need not run: the value again, or the error again. */
 export type Recalled =
@@ -120,7 +120,7 @@ async function recallValue(result: StoredResult, codec: Codec, key: string): Pro
   const decoder = [codec, jsonCodec].find((known) => known.id === id)
   if (!decoder) throw unreadable(`its result was written by the codec "${id}", and this program has "${codec.id}"`, key)
   try {
-    return await decoder.decode(await unpack({ gzipped, bytes: bytesOf(result) }))
+    return await decodeWithText(await unpack({ gzipped, bytes: bytesOf(result) }), (bytes) => decoder.decode(bytes))
   } catch (cause) {
     throw unreadable(`the codec "${id}" can't decode its result`, key, cause)
   }

@@ -61,6 +61,13 @@ test('a codec that takes its bytes for a Buffer gets the part that it asks toStr
   expect(await again('250', { id: 'marked', encode: (value) => Buffer.from(`1${value}0`), decode })).toBe('250')
 })
 
+test('bytes in a replayed value make the text that they made in the first: it may be a provider’s key', async () => {
+  const token = Uint8Array.of(200, 1, 255)
+  const codec: Codec = { id: 'bytes', encode: () => Uint8Array.of(0, ...token), decode: async (bytes) => bytes.subarray(1) }
+  const replayed = (await again(token, codec)) as Uint8Array
+  expect([String(replayed), String(replayed.slice(1))]).toEqual([String(token), String(token.slice(1))])
+})
+
 test('a codec’s slice() of its bytes is a copy, as their type says: a view of its buffer begins there', async () => {
   const decode = (bytes: Uint8Array) => new DataView(bytes.slice(1).buffer).getUint16(0)
   expect(await again(1250, { id: 'marked', encode: () => Uint8Array.of(1, 0x04, 0xe2), decode })).toBe(1250)
