@@ -6,6 +6,7 @@ import type { Signalling } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { StoredResult } from '../records/record.ts'
 import { awaitedResultsOf } from '../stores/late-results.ts'
+import { readClock } from '../stores/server-clock.ts'
 import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
 import type { Claim, Details } from './claim.ts'
@@ -332,7 +333,9 @@ export class Attempt {
     if (this.claim.call.plan.onUnstorable === 'hold') return this.#store(unstorable(code), timing, code)
     this.unstored = 'given-back'
     await this.#abandon(code)
-    return this.claim.lease.hasEndedEarly ? 'uncertain' : 'failed'
+    const { lease, call } = this.claim
+    // Another attempt or an operator may have an outcome by now.
+    return lease.hasEndedEarly || lease.recordLeftMs(readClock(call.plan.store.runtime.clock)) <= 0 ? 'uncertain' : 'failed'
   }
 
   /** Never throws but for a broken invariant. */

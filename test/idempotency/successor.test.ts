@@ -84,3 +84,19 @@ test.each([
     expect(await world.run<unknown>(late)).toBe(settled ?? 1n)
   },
 )
+
+test('so it does if the record was settled while it was being given back, and the answer is only "gone"', async () => {
+  const world = new World()
+  const runtime = world.client()
+  const real = memoryStore({ runtime })
+  const store = behind(real, async (command, options) => {
+    if (command.type !== 'once.abandon') return real.execute(command, options)
+    await sleep(runtime.timer, 5000)
+    const [{ key }, result] = [command, await storedValue('declined', jsonCodec, 100)]
+    const fence = (await real.read(key))?.fence as Fence
+    await real.execute({ type: 'once.settle', key, fence, owner: 'operator', result, retainMs: 60_000 })
+    return { outcome: 'gone' } as never
+  })
+  const options = { store, operation: 'pay', key: 1, leaseMs: 1000, onEvent: () => undefined }
+  expect(await world.run<unknown>(withIdempotency({ ...options, onUnstorable: 'retry' }, async () => 1n))).toBe('declined')
+})
