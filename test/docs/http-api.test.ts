@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, onTestFinished, test } from 'vitest'
+import { onceKey } from '../../lib/idempotency/key.ts'
 import { embedded } from '../server/running.ts'
 
 const page = readFileSync(join(import.meta.dirname, '../../docs/reference/http-api.md'), 'utf8')
@@ -84,6 +85,21 @@ test('the example in Python charges once though its result is refused, by the se
     const large = exampleIn('python').replace('f"{cents} cents"', '"x" * 1000').replaceAll('order-17', `order-${refusal.length}`)
     expect(await outputOf(hurried(large), 'python3', front)).toMatch(/^charged\n.*\nNone\n$/)
   }
+})
+
+test('the example in Python returns no receipt once its record is another’s: that may say declined', async () => {
+  const { address, store } = await embedded()
+  const key = onceKey('charge', { key: 'order-17' })
+  const front = await balancer(async (asked, response) => {
+    const record = await store.read(key)
+    if (record?.kind === 'once' && record.status)
+      await store.execute({ type: 'once.forget', key, owner: 'operator', fence: record.fence })
+    passOn(asked, response, address)
+  })
+  await expect(outputOf(hurried(exampleIn('python')), 'python3', front)).rejects.toMatchObject({
+    stdout: 'charged\n',
+    stderr: expect.stringContaining('uncertain'),
+  })
 })
 
 test('the example in Python keeps its result though a limiter refuses it for rounds on end', async () => {
