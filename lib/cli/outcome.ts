@@ -1,3 +1,4 @@
+import { validateHeaderName, validateHeaderValue } from 'node:http'
 import { isDeepStrictEqual } from 'node:util'
 import { readable } from '../check.ts'
 import { jsonCodec, storedError, storedValue } from '../idempotency/result-encoding.ts'
@@ -24,12 +25,25 @@ export async function outcomeOf({ result, error }: GivenOutcome, maxBytes: numbe
 /** A caller may tell a decline by any member, so none may be dropped without a word. */
 function parseError(text: string, maxBytes: number): StoredResult {
   const given = Object(readable(() => JSON.parse(text)))
+  checkHeaders(given.headers)
   const error = { message: given.name, ...given }
   const stored = storedError(error, maxBytes)
   if (given.name && isDeepStrictEqual(jsonCodec.decode(stored.body as Uint8Array), error)) return stored
   throw new UsageError(
     `--error must be JSON with a name, such as '{"name":"CardDeclined"}'. It may have a message, a code, a number as status or statusCode, expose and headers: other members are not stored.`,
   )
+}
+
+/** Express throws where nobody catches it, and would end at each call. */
+function checkHeaders(headers: unknown): void {
+  try {
+    for (const [name, value] of Object.entries(headers ?? {})) {
+      validateHeaderName(name)
+      validateHeaderValue(name, value)
+    }
+  } catch {
+    throw new UsageError('--error has a header that HTTP can’t send. Write its name and value in ASCII, on one line.')
+  }
 }
 
 function parseResult(text: string): unknown {

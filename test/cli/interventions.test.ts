@@ -216,7 +216,9 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     [[]],
     [['--result', '1', '--error', '{"name":"Declined"}']],
     ...['Declined', '"Declined"', 'null', '{"message":"no"}', '{"name":""}'].map((text) => [['--error', text]]),
-    ...['"status":"402"', '"decline_code":"fraud"'].map((field) => [['--error', `{"name":"Declined",${field}}`]]),
+    ...['"status":"402"', '"decline_code":"fraud"', '"headers":{"a":"50 €"}', '"headers":{"a b":"c"}'].map((field) => [
+      ['--error', `{"name":"Declined",${field}}`],
+    ]),
   ])('settle changes nothing with %j: it would store less than was meant', async (args) => {
     const { cli, refund } = await stuck()
     expect(await cli.run('settle', 'refund', 'r-1', ...args, ...WHY)).toMatchObject({
