@@ -98,10 +98,16 @@ function retryAfter(ms: number | undefined): { readonly [name: string]: string }
 }
 
 /** Whether it is an error of Alonce, of this copy of the package or another one, and has this code, or one of these, if given. */
-export function isAlonceError(error: unknown, code?: ErrorCode | readonly ErrorCode[]): error is AlonceError {
-  if (!Reflect.has(Object(error), ALONCE)) return false
+export function isAlonceError<C extends ErrorCode = ErrorCode>(
+  error: unknown,
+  code?: C | readonly C[],
+): error is AlonceError & { readonly code: C } {
+  // The second knows errors of another realm.
+  if (!(error instanceof Error || Error.isError(error)) || !Reflect.has(error, ALONCE)) return false
   // As a filter it gets more: an index, or the arguments of a circuit breaker.
-  return !(typeof code === 'string' || Array.isArray(code)) || [code].flat().includes((error as AlonceError).code)
+  return (
+    !(typeof code === 'string' || Array.isArray(code)) || ([code].flat() as ErrorCode[]).includes((error as AlonceError).code)
+  )
 }
 
 /** A wrong option: found at construction, never at the first request. */

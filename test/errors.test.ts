@@ -1,5 +1,5 @@
 import { runInNewContext } from 'node:vm'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, expectTypeOf, test } from 'vitest'
 import { AlonceError, InvariantError, invariant, isAlonceError } from '../lib/errors.ts'
 
 describe('errors', () => {
@@ -21,6 +21,17 @@ describe('errors', () => {
     expect(new AlonceError('IN_PROGRESS', 'busy').name).toBe('AlonceInProgress')
     expect(new AlonceError('LOCK_HELD', 'held').name).toBe('AlonceLockHeld')
     expect(String(new AlonceError('STORE_UNAVAILABLE', 'gone'))).toBe('AlonceStoreUnavailable: gone')
+  })
+
+  test('are not what merely claims to have every member', () => {
+    expect(isAlonceError(new Proxy({}, { has: () => true }))).toBe(false)
+  })
+
+  test('remain possible for the compiler after a no for one code: another code is no decline', () => {
+    const error = new AlonceError('STORE_UNAVAILABLE', 'gone') as AlonceError | 'declined'
+    if (isAlonceError(error, 'IN_PROGRESS')) expect.unreachable()
+    expectTypeOf(error).toEqualTypeOf<AlonceError | 'declined'>()
+    if (!isAlonceError(error)) expectTypeOf(error).toEqualTypeOf<'declined'>()
   })
 
   test('are recognised from another realm, whose Error is not ours', () => {
