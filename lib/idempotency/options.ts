@@ -113,8 +113,8 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    */
   readonly onStoreUnavailable?: 'reject' | 'run-unprotected' | undefined
   /**
-   * A result that can't be stored (too large, not serializable). The caller gets it in any case. `hold` (default): the
-   * operation counts as completed, duplicates get `RESULT_TOO_LARGE` or `RESULT_NOT_SERIALIZABLE`. `retry`: they run.
+   * A result that can't be stored (too large, not serializable). The caller gets it as it would a stored one. `hold` (default):
+   * the operation counts as completed, duplicates get `RESULT_TOO_LARGE` or `RESULT_NOT_SERIALIZABLE`. `retry`: they run.
    */
   readonly onUnstorable?: 'hold' | 'retry' | undefined
   /** Default: JSON, as Lambda itself would return it. */
