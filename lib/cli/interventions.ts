@@ -95,7 +95,7 @@ const AS_SUCCESS = 'A result passes for a success: an operation around it would 
 const whyNoValue = ({ result }: OnceView): string =>
   result?.form === 'error'
     ? `It is completed, and its callers get an error. ${AS_SUCCESS}`
-    : 'Its function has returned, but the result could not be stored, so its callers get an error.'
+    : 'Its function has returned a success or a decline that could not be stored, so its callers get an error. Find out which.'
 
 const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleOptions): Intervention => ({
   question: `Settle this operation? It does not run again, and every call gets the ${result.form === 'error' ? 'error' : 'result'} that you gave.`,

@@ -20,6 +20,7 @@ export interface KeyParts {
  * @throws AlonceError `KEY_MISSING`, `KEY_INVALID`
  */
 export function onceKey(operation: string, parts: KeyParts): RecordKey {
+  if (typeof parts.key === 'boolean') emitWarning('alonce: key gave true or false, as && does: all such requests are one')
   // Canonical texts are prefix-free, so the two can't run into each other.
   const scope = Object.hasOwn(parts, 'scope') ? `s${canonicalScope(parts.scope)}` : ''
   return `once/${escapePart(operation)}/${sha256(`${scope}k${canonicalParts(parts.key)}`)}` as RecordKey

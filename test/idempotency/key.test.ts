@@ -160,3 +160,11 @@ test('I38 a promise that is refused in a fingerprint does not end the process wh
   process.off('unhandledRejection', unhandled)
   expect(unhandled).not.toHaveBeenCalled()
 })
+
+test('I21 a key that is only true or false warns: a guard with && makes one operation of all requests that fail it', () => {
+  using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  for (const parts of [{ key: ['a', false] }, { key: 'a', scope: false }, { key: 0 }]) onceKey('pay', parts)
+  expect(warn).not.toHaveBeenCalled()
+  onceKey('pay', { key: false })
+  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('&&'))
+})

@@ -16,12 +16,12 @@ async function bundled(contents: string): Promise<{ readonly gzipped: number; re
   }
 }
 
-test('idempotency on DynamoDB is at most 42.6 KB without the SDK, and brings no code for locks and transactions', async () => {
+test('idempotency on DynamoDB is at most 42.7 KB without the SDK, and brings no code for locks and transactions', async () => {
   const { gzipped, files } = await bundled(
     `export { makeIdempotent } from 'alonce'; export { idempotent } from 'alonce/middy'; export { dynamodbIdempotencyStore } from 'alonce/dynamodb'`,
   )
   expect(gzipped).toBeGreaterThan(10_000)
-  expect(gzipped).toBeLessThanOrEqual(42_600)
+  expect(gzipped).toBeLessThanOrEqual(42_700)
   expect(files.filter((file) => /^lock\/|records\/lock|dynamodb\/(lock|transact)/.test(file))).toEqual([])
 })
 
