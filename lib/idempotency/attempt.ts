@@ -6,7 +6,6 @@ import type { Signalling } from '../lease/ended.ts'
 import type { Timing } from '../lease/timing.ts'
 import type { StoredResult } from '../records/record.ts'
 import { awaitedResultsOf } from '../stores/late-results.ts'
-import { readClock } from '../stores/server-clock.ts'
 import type { TransactItem } from '../stores/transaction.ts'
 import { Checkpoints } from './checkpoints.ts'
 import type { Claim, Details } from './claim.ts'
@@ -16,7 +15,7 @@ import { askWithin, type Operation } from './operation.ts'
 import { type ErrorPolicy, heldRetention } from './options.ts'
 import { isRefusal, reportErrorInDoubt, reportIfInDoubt } from './refusal.ts'
 import { errorName, storedError, storedValue, type UnstorableCode, unstorable } from './result-encoding.ts'
-import { successorsOutcome, uncertain, wasReplaced } from './successor.ts'
+import { successorsOutcome, uncertain, wasDecidedMeanwhile, wasReplaced } from './successor.ts'
 import {
   awaitSteps,
   completeInTransaction,
@@ -333,9 +332,7 @@ export class Attempt {
     if (this.claim.call.plan.onUnstorable === 'hold') return this.#store(unstorable(code), timing, code)
     this.unstored = 'given-back'
     await this.#abandon(code)
-    const { lease, call } = this.claim
-    // Another attempt or an operator may have an outcome by now.
-    return lease.hasEndedEarly || lease.recordLeftMs(readClock(call.plan.store.runtime.clock)) <= 0 ? 'uncertain' : 'failed'
+    return (await wasDecidedMeanwhile(this.claim)) ? 'lost' : 'failed'
   }
 
   /** Never throws but for a broken invariant. */

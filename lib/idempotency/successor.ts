@@ -15,6 +15,14 @@ export async function wasReplaced(claim: Claim, outcome: Completed): Promise<boo
   )
 }
 
+/** Whether an attempt that has nothing to store is late, and sees another's outcome. Not in doubt: who calls again runs again. */
+export async function wasDecidedMeanwhile(claim: Claim): Promise<boolean> {
+  const { lease, owner } = claim
+  if (!lease.hasEndedEarly && lease.recordLeftMs(claim.startTiming().startedAt) > 0) return false
+  const record = await readRecord(claim).catch(() => undefined)
+  return record?.status === 'completed' && record.owner !== owner
+}
+
 /**
  * The attempt ran past its lease, and a newer one owns the record. What that one has stored is what every other caller
  * gets, so this caller gets it too.

@@ -1,9 +1,11 @@
 import { expect, test } from 'vitest'
+import { onceKey } from '../../lib/idempotency/key.ts'
 import { jsonCodec, storedValue } from '../../lib/idempotency/result-encoding.ts'
 import { AlonceError, currentOperation, makeIdempotent, type Store, withIdempotency } from '../../lib/index.ts'
 import type { Fence, RecordKey } from '../../lib/records/record.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { memoryStore } from '../../lib/stores/memory.ts'
+import { faultyStore } from '../../lib/testing/faulty-store.ts'
 import { World } from '../support/world.ts'
 
 const payOn = (store: Store, during?: () => Promise<void>) =>
@@ -100,3 +102,21 @@ test('so it does if the record was settled while it was being given back, and th
   const options = { store, operation: 'pay', key: 1, leaseMs: 1000, onEvent: () => undefined }
   expect(await world.run<unknown>(withIdempotency({ ...options, onUnstorable: 'retry' }, async () => 1n))).toBe('declined')
 })
+
+test.each(['is away', 'shows a newer attempt without an outcome'])(
+  'but its caller gets it if the store %s: told to call again, it would pay twice',
+  async (how) => {
+    const world = new World()
+    const runtime = world.client()
+    const store = faultyStore(memoryStore({ runtime }))
+    const options = { store, operation: 'pay', key: 1, timeoutMs: 500, leaseMs: 1000, onEvent: () => undefined }
+    const late = withIdempotency({ ...options, onUnstorable: 'retry' }, async () => {
+      await sleep(runtime.timer, 5000)
+      if (how === 'is away') store.wire.cut()
+      else
+        await store.execute({ type: 'once.begin', key: onceKey('pay', { key: 1 }), owner: 'newer', leaseMs: 60_000, retainMs: 1 })
+      return 1n
+    })
+    expect(await world.run(late)).toBe(1n)
+  },
+)
