@@ -192,7 +192,15 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect((await handler(event, context)).batchItemFailures).toHaveLength(1)
     // The only stored error is that of the inner one.
     expect((await cli.run('settle', 'pay', 'r-1', '--result', 'undefined', ...WHY)).err).toContain('around it would go on')
-    expect(await cli.run('settle', 'order', 'r-1', '--again', '--result', 'undefined', ...WHY)).toMatchObject({ status: 0 })
+    const settle = ['settle', 'order', 'r-1', '--again', '--result', 'undefined', ...WHY]
+    // The trigger is still on: it delivers after the operator has looked.
+    const { fence } = await cli.json<OnceView>('get', 'order', 'r-1')
+    await handler(event, context)
+    expect(await cli.run(...settle, '--fence', String(fence))).toMatchObject({
+      status: 4,
+      err: expect.stringContaining('changed'),
+    })
+    expect(await cli.run(...settle)).toMatchObject({ status: 0 })
     expect([await handler(event, context), shipped]).toEqual([{ batchItemFailures: [] }, []])
     await expect(pay()).rejects.toThrow('Declined')
   })

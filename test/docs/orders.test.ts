@@ -8,6 +8,7 @@ import { transform } from 'esbuild'
 import pg from 'pg'
 import { assert, expect, onTestFinished, test } from 'vitest'
 import { onceKey } from '../../lib/idempotency/key.ts'
+import { jsonCodec, storedValue } from '../../lib/idempotency/result-encoding.ts'
 import { DAY_MS } from '../../lib/records/time.ts'
 import { sleep } from '../../lib/runtime.ts'
 import { SeededRandom } from '../simulation/random.ts'
@@ -183,7 +184,7 @@ function oneMachine(recipe: Recipe, provider: object) {
   const store = memoryStore({ runtime: world.client() })
   const pay = recipe({ store, sql, provider })
   const payLater = (ms = 1_300_000) => world.advance(ms).then(() => world.run(pay('o1', 'a')))
-  return { sql, store, payLater }
+  return { world, sql, store, payLater }
 }
 
 test.each([
@@ -229,6 +230,21 @@ test('a payment that has met another one need not wait when that is declined', a
   await expect(payLater()).rejects.toThrow('is being paid')
   sql(`UPDATE payments SET status = 'declined'`)
   expect(await payLater(1)).toBe('paid')
+})
+
+test('an order that is settled as declined is due for shipping all the same: the row alone decides', async () => {
+  const killed = await compiled(RECIPE.replace('return status\n', `throw new Error('killed')\n`))
+  const { world, sql, store, payLater } = oneMachine(killed, { charge: () => 'paid' })
+  sql(MARK)
+  await expect(payLater()).rejects.toThrow('killed')
+  await world.advance(600_000)
+  const key = onceKey('pay-order', { scope: 'o1', key: 'a' })
+  const stuck = await store.read(key)
+  assert(stuck)
+  const result = await storedValue('declined', jsonCodec, 1000)
+  const settle = { type: 'once.settle', key, fence: stuck.fence, owner: 'ann', result, retainMs: DAY_MS } as const
+  expect(await store.execute(settle)).toEqual({ outcome: 'settled' })
+  expect([await payLater(), sql(DUE).length]).toEqual(['declined', 1])
 })
 
 test.each(['paid', 'declined'])('a row that is decided by hand as %s answers its client, however late', async (status) => {

@@ -61,6 +61,15 @@ test('a codec that takes its bytes for a Buffer gets the part that it asks toStr
   expect(await again('250', { id: 'marked', encode: (value) => Buffer.from(`1${value}0`), decode })).toBe('250')
 })
 
+test('toString() of a range copies no bytes: a codec that reads field by field would take quadratic time', async () => {
+  using read = vi.spyOn(Buffer.prototype, 'toString')
+  function decode(bytes: Uint8Array): boolean {
+    ;(bytes as Buffer).toString('utf8', 1, 2)
+    return (read.mock.contexts.at(-1) as Buffer).buffer === bytes.buffer
+  }
+  expect(await again('', { id: 'fields', encode: () => Buffer.from('abc'), decode })).toBe(true)
+})
+
 test('bytes in a replayed value make the text that they made in the first: it may be a provider’s key', async () => {
   const token = Uint8Array.of(200, 1, 255)
   const codec: Codec = { id: 'bytes', encode: () => Uint8Array.of(0, ...token), decode: async (bytes) => bytes.subarray(1) }
