@@ -87,20 +87,25 @@ test('the example in Python charges once though its result is refused, by the se
   }
 })
 
-test('the example in Python returns no receipt once its record is another’s: that may say declined', async () => {
-  const { address, store } = await embedded()
-  const key = onceKey('charge', { key: 'order-17' })
-  const front = await balancer(async (asked, response) => {
-    const record = await store.read(key)
-    if (record?.kind === 'once' && record.status)
-      await store.execute({ type: 'once.forget', key, owner: 'operator', fence: record.fence })
-    passOn(asked, response, address)
-  })
-  await expect(outputOf(hurried(exampleIn('python')), 'python3', front)).rejects.toMatchObject({
-    stdout: 'charged\n',
-    stderr: expect.stringContaining('uncertain'),
-  })
-})
+test.each(['first', 'second'])(
+  'the example in Python returns no receipt once a %s sending finds its record gone',
+  async (which) => {
+    let completions = 0
+    const { address, store } = await embedded()
+    const key = onceKey('charge', { key: 'order-17' })
+    const front = await balancer(async (asked, response) => {
+      const record = await store.read(key)
+      if (record?.kind === 'once' && record.status)
+        await store.execute({ type: 'once.forget', key, owner: 'operator', fence: record.fence })
+      if (which === 'second' && asked.url?.endsWith('/complete') && ++completions % 2) response.writeHead(429).end()
+      else passOn(asked, response, address)
+    })
+    await expect(outputOf(hurried(exampleIn('python')), 'python3', front)).rejects.toMatchObject({
+      stdout: 'charged\n',
+      stderr: expect.stringContaining('uncertain'),
+    })
+  },
+)
 
 test('the example in Python keeps its result though a limiter refuses it for rounds on end', async () => {
   const { address } = await embedded()
