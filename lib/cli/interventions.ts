@@ -92,6 +92,7 @@ const RETRY: Intervention = {
 }
 
 const AS_SUCCESS = 'A result passes for a success: an operation around it would go on.'
+const KEPT_AROUND = 'An operation around it may have kept its success in a step: settle that one too, before you refund.'
 const whyNoValue = ({ result }: OnceView): string =>
   result?.form === 'error'
     ? `It is completed, and its callers get an error. ${AS_SUCCESS}`
@@ -104,8 +105,8 @@ const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleO
     if (shown.kind !== 'once') return undefined
     if (shown.result?.form === 'error' && result.form === 'value')
       return `Its callers got an error until now. ${AS_SUCCESS} If that was wrong, settle it --again with an --error.`
-    if (shown.checkpoints.length === 0) return undefined
-    return `The record no longer tells that it had these checkpoints: ${printable(shown.checkpoints.join(', '))}`
+    const steps = `The record no longer tells that it had these checkpoints: ${printable(shown.checkpoints.join(', '))}`
+    return [result.form === 'error' && KEPT_AROUND, shown.checkpoints.length > 0 && steps].filter(Boolean).join(' ') || undefined
   },
   obstacle: (view, record) => {
     const { state, fence, intervention } = view

@@ -30,7 +30,7 @@ function parseError(text: string, maxBytes: number): StoredResult {
   const stored = storedError(error, maxBytes)
   if (given.name && isDeepStrictEqual(jsonCodec.decode(stored.body as Uint8Array), error)) return stored
   throw new UsageError(
-    `--error must be JSON with a name, such as '{"name":"CardDeclined"}'. It may have a message, a code, a number as status or statusCode, expose and headers: other members are not stored.`,
+    `--error must be JSON with a name, such as '{"name":"CardDeclined"}'. It may have a message, a code, a number as status or statusCode, expose and headers: other members are not stored, nor headers of credentials.`,
   )
 }
 
@@ -38,11 +38,14 @@ function parseError(text: string, maxBytes: number): StoredResult {
 function checkHeaders(headers: unknown): void {
   try {
     for (const [name, value] of Object.entries(headers ?? {})) {
+      if (/^trailer$/i.test(name)) throw new Error('It needs a body in chunks.')
       validateHeaderName(name)
       validateHeaderValue(name, value)
     }
   } catch {
-    throw new UsageError('--error has a header that HTTP can’t send. Write its name and value in ASCII, on one line.')
+    throw new UsageError(
+      '--error has a header that HTTP can’t send. Write its name and value in ASCII, on one line, and no Trailer.',
+    )
   }
 }
 

@@ -205,6 +205,25 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     await expect(pay()).rejects.toThrow('Declined')
   })
 
+  test('an operation around a refunded one has kept its success in a step, and ships unless it is settled too', async () => {
+    const cli = await newCli()
+    const [shipped, declined] = [[] as string[], ['--error', '{"name":"Refunded"}', ...WHY]]
+    const order = (key: string, ship: () => unknown) =>
+      withIdempotency({ store: cli.store, operation: 'order', key, onEvent: () => undefined }, async ({ checkpoint }) => {
+        await checkpoint('pay', () => withIdempotency({ store: cli.store, operation: 'pay', key }, () => 'paid'))
+        await ship()
+      })
+    for (const key of ['a', 'b']) {
+      await expect(order(key, () => Promise.reject(new Error('no answer')))).rejects.toThrow('no answer')
+      // Its result has missed the store, and the step has not.
+      await cli.write(onceKey('pay', { key }), runningFor(-HOUR, { hold: true }))
+      expect((await cli.run('settle', 'pay', key, ...declined)).err).toContain('around it')
+    }
+    await cli.run('settle', 'order', 'b', ...declined)
+    await Promise.allSettled(['a', 'b'].map((key) => order(key, () => shipped.push(key))))
+    expect(shipped).toEqual(['a'])
+  })
+
   test('settle --error: every call throws it, so a declined payment does not pass for a success', async () => {
     const { cli, refund, seen } = await stuck()
     const settle = (...args: readonly string[]) => cli.run('settle', 'refund', 'r-1', ...args, ...WHY)
@@ -224,9 +243,13 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     [[]],
     [['--result', '1', '--error', '{"name":"Declined"}']],
     ...['Declined', '"Declined"', 'null', '{"message":"no"}', '{"name":""}'].map((text) => [['--error', text]]),
-    ...['"status":"402"', '"decline_code":"fraud"', '"headers":{"a":"50 €"}', '"headers":{"a b":"c"}'].map((field) => [
-      ['--error', `{"name":"Declined",${field}}`],
-    ]),
+    ...[
+      '"status":"402"',
+      '"decline_code":"fraud"',
+      '"headers":{"a":"50 €"}',
+      '"headers":{"a b":"c"}',
+      '"headers":{"Trailer":"a"}',
+    ].map((field) => [['--error', `{"name":"Declined",${field}}`]]),
   ])('settle changes nothing with %j: it would store less than was meant', async (args) => {
     const { cli, refund } = await stuck()
     expect(await cli.run('settle', 'refund', 'r-1', ...args, ...WHY)).toMatchObject({
