@@ -102,8 +102,8 @@ export function isAlonceError<C extends ErrorCode = ErrorCode>(
   error: unknown,
   code?: C | readonly C[],
 ): error is AlonceError & { readonly code: C } {
-  // The second knows errors of another realm.
-  if (!(error instanceof Error || Error.isError(error)) || !Reflect.has(error, ALONCE)) return false
+  // The second knows errors of another realm. The `Error` of zone.js lacks it.
+  if (!(error instanceof Error || Error.isError?.(error)) || !Reflect.has(error, ALONCE)) return false
   // As a filter it gets more: an index, or the arguments of a circuit breaker.
   return (
     !(typeof code === 'string' || Array.isArray(code)) || ([code].flat() as ErrorCode[]).includes((error as AlonceError).code)

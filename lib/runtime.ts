@@ -30,7 +30,8 @@ const systemTimer: Timer = {
   after(ms, action, ground = 'foreground') {
     // Fake timers would round a fraction down to no time at all.
     const handle = setTimeout(action, Math.min(Math.max(ms, ms > 0 ? 1 : 0), MAX_MS))
-    if (ground === 'background') handle.unref()
+    // Under jsdom it is a number.
+    if (ground === 'background') handle.unref?.()
     return () => clearTimeout(handle)
   },
 }

@@ -1,5 +1,6 @@
 import { runInNewContext } from 'node:vm'
-import { describe, expect, expectTypeOf, test } from 'vitest'
+import { describe, expect, expectTypeOf, test, vi } from 'vitest'
+import { readable } from '../lib/check.ts'
 import { AlonceError, InvariantError, invariant, isAlonceError } from '../lib/errors.ts'
 
 describe('errors', () => {
@@ -25,6 +26,13 @@ describe('errors', () => {
 
   test('are not what merely claims to have every member', () => {
     expect(isAlonceError(new Proxy({}, { has: () => true }))).toBe(false)
+  })
+
+  test('are told from a text where the global Error was replaced, as by zone.js', () => {
+    vi.stubGlobal('Error', class ZoneAwareError {})
+    const isOne = readable(() => isAlonceError('declined'))
+    vi.unstubAllGlobals()
+    expect(isOne).toBe(false)
   })
 
   test('remain possible for the compiler after a no for one code: another code is no decline', () => {

@@ -16,6 +16,14 @@ test('V1 copies of a process that a snapshot was made of draw different ids, alt
   for (const id of ids) expect(id).toMatch(/^[\w-]{20}$/)
 })
 
+test('a timer in the background may be a number, as in Jest with jsdom', async () => {
+  const { timer } = (await import('../lib/runtime.ts')).systemRuntime
+  using _set = vi.spyOn(globalThis, 'setTimeout').mockReturnValue(7 as never)
+  using clear = vi.spyOn(globalThis, 'clearTimeout')
+  timer.after(1000, () => undefined, 'background')()
+  expect(clear).toHaveBeenCalledWith(7)
+})
+
 test('copies of a process pause for different times, or they would refuse each other’s ballots in step', async () => {
   vi.spyOn(Math, 'random').mockReturnValue(0.75)
   const { random } = (await import('../lib/runtime.ts')).systemRuntime
