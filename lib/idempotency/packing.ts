@@ -30,19 +30,20 @@ export async function unpack({ gzipped, bytes }: Packed): Promise<Uint8Array> {
  */
 export async function decodeWithText(bytes: Uint8Array, decode: (bytes: Uint8Array) => unknown): Promise<unknown> {
   let isDecoding = true
-  function withText(part: Uint8Array): Uint8Array {
-    for (const name of ['subarray', 'slice', 'map', 'filter'] as const)
-      Object.defineProperty(part, name, {
-        value(this: Uint8Array, ...args: unknown[]) {
-          return withText(Reflect.apply(Uint8Array.prototype[name], this, args))
-        },
-      })
-    return Object.defineProperty(part, 'toString', {
+  const withText = (part: Uint8Array): Uint8Array => Object.defineProperties(part, members)
+  const members: PropertyDescriptorMap = {
+    toString: {
       value(this: Uint8Array, ...args: Parameters<Buffer['toString']>) {
         return isDecoding ? Buffer.from(this.buffer, this.byteOffset, this.length).toString(...args) : this.join()
       },
-    })
+    },
   }
+  for (const name of ['subarray', 'slice', 'map', 'filter'] as const)
+    members[name] = {
+      value(this: Uint8Array, ...args: unknown[]) {
+        return withText(Reflect.apply(Uint8Array.prototype[name], this, args))
+      },
+    }
   try {
     return await decode(withText(bytes))
   } finally {
