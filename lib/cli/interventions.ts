@@ -72,7 +72,7 @@ const forgetting = ({ running, completed, yes }: ForgetOptions): Intervention =>
     if (view.state !== 'running' || running) return undefined
     return `${STILL_RUNNING} If the next call may run beside it, add --running.`
   },
-  commandOf: (decision, shown) => ({ type: 'once.forget', ...decision, unlessCompleted: !isCompleted(shown) }),
+  commandOf: (decision, shown) => ({ type: 'once.forget', ...decision, unlessCompleted: completerOf(shown) === undefined }),
 })
 
 const SAME_KEYS = 'The next call runs it with the same downstream keys and checkpoints.'
@@ -181,10 +181,10 @@ async function intervene(session: Session, intervention: Intervention, { key, op
     return STATUS.failed
   }
   const decision = { key, owner: backend.store.runtime.random.id(), fence: fence as Fence, reason, by }
-  // An attempt that completes or renews while the question is open keeps its fence.
+  // The fence stays if an attempt completes or renews, or a colleague settles, while the question is open.
   const current = options.yes ? record : await backend.read(key)
   const isAllowed = options.yes || !current || intervention.obstacle(viewOf(key, current, backend.now()), current) === undefined
-  const isAsShown = isAllowed && isCompleted(current) === isCompleted(record)
+  const isAsShown = isAllowed && completerOf(current) === completerOf(record)
   const outcome = isAsShown
     ? await backend.explained(send(session, backend, intervention.commandOf(decision, record)))
     : 'unchanged'
@@ -216,7 +216,9 @@ async function send(session: Session, { store }: Backend, command: ReturnType<In
 }
 
 const isFailed = (record: AlonceRecord): boolean => record.kind === 'once' && hasFailed(record)
-const isCompleted = (record: AlonceRecord | undefined): boolean => record?.kind === 'once' && record.status === 'completed'
+/** The attempt or the operator whose outcome it has. */
+const completerOf = (record: AlonceRecord | undefined): string | undefined =>
+  record?.kind === 'once' && record.status === 'completed' ? (record.owner ?? '') : undefined
 
 function checkAudit(
   { host }: Session,

@@ -5,7 +5,7 @@ import { afterEach, describe, expect, test, vi } from 'vitest'
 import type { CliHost } from '../../lib/cli/host.ts'
 import { alonce } from '../../lib/cli/program.ts'
 import { onceKey } from '../../lib/idempotency/key.ts'
-import { acquireLock, type Lock } from '../../lib/index.ts'
+import { acquireLock, type Lock, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import { dynamodbMissing } from '../support/dynamodb-table.ts'
 import { type Cli, completedFor, heldFor, newCli, PROGRAM, Running, runningFor } from './command-line.ts'
@@ -70,6 +70,19 @@ describe.skipIf(dynamodbMissing)('at a terminal', () => {
     expect(await type('forget', 'refund', 'r-1', '--reason', 'never arrived')).toBe(4)
     expect(await cli.store.read(key)).toMatchObject({ status })
   })
+
+  test.each([[['forget']], [['settle', '--again', '--error', '{"name":"Expired"}']]])(
+    'a confirmation of %j does not undo what a colleague has settled after the question',
+    async (command) => {
+      const cli = await newCli()
+      const options = { store: cli.store, operation: 'pay', key: 'p1', onError: 'store' } as const
+      const pay = () => withIdempotency(options, () => Promise.reject(new Error('Declined')))
+      await expect(pay()).rejects.toThrow('Declined')
+      const correct = () => cli.run('settle', 'pay', 'p1', '--again', '--result', '"paid"', '--reason', 'it was', '--yes')
+      expect(await terminal(cli, () => correct().then(() => 'y')).type(...command, 'pay', 'p1', '--reason', 'x')).toBe(4)
+      expect(await pay()).toBe('paid')
+    },
+  )
 
   test('a confirmation does not break the lock of a holder that came after the question', async () => {
     const cli = await newCli()
