@@ -92,7 +92,7 @@ const RETRY: Intervention = {
 }
 
 const AS_SUCCESS = 'A result passes for a success: an operation around it would go on.'
-const KEPT_AROUND = 'An operation around it may have kept its success in a step: settle that one too, before you refund.'
+const KEPT_AROUND = 'Refund only when each operation around it is settled too: it may have kept the success.'
 const whyNoValue = ({ result }: OnceView): string =>
   result?.form === 'error'
     ? `It is completed, and its callers get an error. ${AS_SUCCESS}`

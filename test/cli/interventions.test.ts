@@ -205,7 +205,7 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     await expect(pay()).rejects.toThrow('Declined')
   })
 
-  test('an operation around a refunded one has kept its success in a step, and ships unless it is settled too', async () => {
+  test('an operation around a refunded one has kept its success: it ships unless it is settled too, which a completed one refuses', async () => {
     const cli = await newCli()
     const [shipped, declined] = [[] as string[], ['--error', '{"name":"Refunded"}', ...WHY]]
     const order = (key: string, ship: () => unknown) =>
@@ -222,6 +222,8 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     await cli.run('settle', 'order', 'b', ...declined)
     await Promise.allSettled(['a', 'b'].map((key) => order(key, () => shipped.push(key))))
     expect(shipped).toEqual(['a'])
+    expect((await cli.run('settle', 'order', 'a', '--again', ...declined)).status).toBe(4)
+    expect((await cli.run('settle', 'pay', 'a', '--again', '--result', '"paid"', ...WHY)).status).toBe(0)
   })
 
   test('settle --error: every call throws it, so a declined payment does not pass for a success', async () => {
