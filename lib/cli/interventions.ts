@@ -92,7 +92,7 @@ const RETRY: Intervention = {
 }
 
 const AS_SUCCESS = 'A result passes for a success: an operation around it would go on.'
-const KEPT_AROUND = 'Refund only when each operation around it is settled too: it may have kept the success.'
+const NO_REFUND = 'This makes no refund safe: if it has charged, other records and callers may have kept the success.'
 const whyNoValue = ({ result }: OnceView): string =>
   result?.form === 'error'
     ? `It is completed, and its callers get an error. ${AS_SUCCESS}`
@@ -106,7 +106,7 @@ const settlingWith = (result: StoredResult, retainMs: number, { again }: SettleO
     if (shown.result?.form === 'error' && result.form === 'value')
       return `Its callers got an error until now. ${AS_SUCCESS} If that was wrong, settle it --again with an --error.`
     const steps = `The record no longer tells that it had these checkpoints: ${printable(shown.checkpoints.join(', '))}`
-    return [result.form === 'error' && KEPT_AROUND, shown.checkpoints.length > 0 && steps].filter(Boolean).join(' ') || undefined
+    return [result.form === 'error' && NO_REFUND, shown.checkpoints.length > 0 && steps].filter(Boolean).join(' ') || undefined
   },
   obstacle: (view, record) => {
     const { state, fence, intervention } = view

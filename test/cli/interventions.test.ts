@@ -205,25 +205,28 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     await expect(pay()).rejects.toThrow('Declined')
   })
 
-  test('an operation around a refunded one has kept its success: it ships unless it is settled too, which a completed one refuses', async () => {
+  test.each([
+    ['--result', '"paid"', ['card']],
+    ['--error', '{"name":"Declined"}', ['card', 'wallet']],
+  ])('after a charge is settled with %s %s, the order around it has charged %j', async (option, outcome, expected) => {
     const cli = await newCli()
-    const [shipped, declined] = [[] as string[], ['--error', '{"name":"Refunded"}', ...WHY]]
-    const order = (key: string, ship: () => unknown) =>
-      withIdempotency({ store: cli.store, operation: 'order', key, onEvent: () => undefined }, async ({ checkpoint }) => {
-        await checkpoint('pay', () => withIdempotency({ store: cli.store, operation: 'pay', key }, () => 'paid'))
-        await ship()
-      })
-    for (const key of ['a', 'b']) {
-      await expect(order(key, () => Promise.reject(new Error('no answer')))).rejects.toThrow('no answer')
-      // Its result has missed the store, and the step has not.
-      await cli.write(onceKey('pay', { key }), runningFor(-HOUR, { hold: true }))
-      expect((await cli.run('settle', 'pay', key, ...declined)).err).toContain('around it')
-    }
-    await cli.run('settle', 'order', 'b', ...declined)
-    await Promise.allSettled(['a', 'b'].map((key) => order(key, () => shipped.push(key))))
-    expect(shipped).toEqual(['a'])
-    expect((await cli.run('settle', 'order', 'a', '--again', ...declined)).status).toBe(4)
-    expect((await cli.run('settle', 'pay', 'a', '--again', '--result', '"paid"', ...WHY)).status).toBe(0)
+    const [charges, options] = [['card'], { store: cli.store, key: 'o1' }]
+    await cli.write(onceKey('card', { key: 'o1' }), runningFor(-HOUR, { hold: true }))
+    await cli.run('settle', 'card', 'o1', option, outcome, ...WHY)
+    const pay = (operation: string) => withIdempotency({ ...options, operation }, () => charges.push(operation))
+    await withIdempotency({ ...options, operation: 'order' }, () => pay('card').catch(() => pay('wallet')))
+    expect(charges).toEqual(expected)
+  })
+
+  test('settle makes no refund safe, and says so: a completed operation within the settled one keeps its success', async () => {
+    const cli = await newCli()
+    const options = { store: cli.store, key: 'o1', onEvent: () => undefined }
+    const pay = (outcome: string) => withIdempotency({ ...options, operation: 'pay' }, () => outcome)
+    const order = () => pay('paid').then(() => Promise.reject(new Error('not shipped')))
+    await expect(withIdempotency({ ...options, operation: 'order' }, order)).rejects.toThrow('not shipped')
+    const refunded = ['o1', '--error', '{"name":"Refunded"}', '--again', ...WHY]
+    expect(await cli.run('settle', 'order', ...refunded)).toMatchObject({ status: 0, err: expect.stringContaining('no refund') })
+    expect([(await cli.run('settle', 'pay', ...refunded)).status, await pay('anew')]).toEqual([4, 'paid'])
   })
 
   test('settle --error: every call throws it, so a declined payment does not pass for a success', async () => {
