@@ -113,7 +113,7 @@ export interface IdempotencyOptions<A extends readonly unknown[] = readonly unkn
    */
   readonly onStoreUnavailable?: 'reject' | 'run-unprotected' | undefined
   /**
-   * A result that can't be stored (too large, not serializable). The caller gets it, unless another has taken over. `hold` (default):
+   * A result that can't be stored (too large, not serializable). The caller gets it, unless it is late. `hold` (default):
    * the operation counts as completed, duplicates get `RESULT_TOO_LARGE` or `RESULT_NOT_SERIALIZABLE`. `retry`: they run.
    */
   readonly onUnstorable?: 'hold' | 'retry' | undefined
