@@ -38,13 +38,13 @@ function parseError(text: string, maxBytes: number): StoredResult {
 function checkHeaders(headers: unknown): void {
   try {
     for (const [name, value] of Object.entries(headers ?? {})) {
-      if (/^trailer$/i.test(name)) throw new Error('It needs a body in chunks.')
+      if (/^(trailer|transfer-encoding)$/i.test(name)) throw new Error('It needs a body in chunks.')
       validateHeaderName(name)
       validateHeaderValue(name, value)
     }
   } catch {
     throw new UsageError(
-      '--error has a header that HTTP can’t send. Write its name and value in ASCII, on one line, and no Trailer.',
+      '--error has a header that HTTP can’t send. Write its name and value in ASCII, on one line, and no Trailer or Transfer-Encoding.',
     )
   }
 }

@@ -229,6 +229,17 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect([(await cli.run('settle', 'pay', ...refunded)).status, await pay('anew')]).toEqual([4, 'paid'])
   })
 
+  test('settle ends only its own operation: one that it would have called still runs for another caller', async () => {
+    const cli = await newCli()
+    const [ran, options] = [[] as string[], { store: cli.store, key: 'o1' }]
+    const ship = (caller: string) => withIdempotency({ ...options, operation: 'ship' }, () => ran.push(caller))
+    await cli.write(onceKey('order', { key: 'o1' }), runningFor(-HOUR, { hold: true }))
+    await cli.run('settle', 'order', 'o1', '--result', '1', ...WHY)
+    await withIdempotency({ ...options, operation: 'order' }, () => ship('order'))
+    for (const caller of ['operator', 'queue']) await ship(caller)
+    expect(ran).toEqual(['operator'])
+  })
+
   test('settle --error: every call throws it, so a declined payment does not pass for a success', async () => {
     const { cli, refund, seen } = await stuck()
     const settle = (...args: readonly string[]) => cli.run('settle', 'refund', 'r-1', ...args, ...WHY)
@@ -254,6 +265,7 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
       '"headers":{"a":"50 €"}',
       '"headers":{"a b":"c"}',
       '"headers":{"Trailer":"a"}',
+      '"headers":{"Transfer-Encoding":"chunked"}',
     ].map((field) => [['--error', `{"name":"Declined",${field}}`]]),
   ])('settle changes nothing with %j: it would store less than was meant', async (args) => {
     const { cli, refund } = await stuck()
