@@ -229,6 +229,40 @@ describe.skipIf(dynamodbMissing).concurrent('O14 a stuck operation has three way
     expect([(await cli.run('settle', 'pay', ...refunded)).status, await pay('anew')]).toEqual([4, 'paid'])
   })
 
+  test.each([
+    ['all four steps', ['stop', 'wait', 'refund', 'settle'], ['charged', 'refunded']],
+    ['no stop', ['wait', 'refund', 'settle'], ['charged', 'shipped', 'refunded']],
+    ['no wait', ['stop', 'refund', 'settle', 'wait'], ['charged']],
+    ['settle alone', ['settle', 'wait'], ['charged', 'shipped']],
+  ] as const)('the runbook takes back an order whose charge is still under way, with %s', async (_name, steps, expected) => {
+    const cli = await newCli()
+    const [ledger, provider] = [[] as string[], Promise.withResolvers<void>()]
+    let isStopped = false
+    let attempt: Promise<void> | undefined
+    async function chargeAndShip() {
+      await provider.promise
+      ledger.push('charged')
+      if (!isStopped) ledger.push('shipped')
+    }
+    const order = () =>
+      withIdempotency({ store: cli.store, operation: 'order', key: 'o1', onCrash: 'hold', onEvent: () => undefined }, () => {
+        attempt = chargeAndShip()
+        throw new Error('The provider did not answer in time.')
+      })
+    await expect(order()).rejects.toThrow('in time')
+    // An hour later.
+    await cli.write(onceKey('order', { key: 'o1' }), runningFor(-HOUR, { hold: true }))
+    const runbook = {
+      stop: () => (isStopped = true),
+      wait: () => Promise.all([provider.resolve(), attempt]),
+      refund: () => ledger.includes('charged') && ledger.push('refunded'),
+      settle: () => cli.run('settle', 'order', 'o1', '--error', '{"name":"TakenBack"}', ...WHY),
+    }
+    for (const step of steps) await runbook[step]()
+    await expect(order()).rejects.toMatchObject({ name: 'TakenBack' })
+    expect(ledger).toEqual(expected)
+  })
+
   test('settle ends only its own operation: one that it would have called still runs for another caller', async () => {
     const cli = await newCli()
     const [ran, options] = [[] as string[], { store: cli.store, key: 'o1' }]
