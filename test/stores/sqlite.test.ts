@@ -50,6 +50,27 @@ test.each(['a file', 'a quorum of files'])(
   },
 )
 
+test.each([1, 3])('V1 a burst on %i file(s) comes a few writes in a turn: each may wait for other processes', async (count) => {
+  let [inThisTurn, most] = [0, 0]
+  const files = Array.from(
+    { length: count },
+    (_, index) => new FileRows(new DatabaseSync(join(folder, `burst ${count} ${index}`))),
+  )
+  const [first] = files as [FileRows]
+  const store = count === 1 ? rowStore(first) : quorumStore(files)
+  await store.read(lockKey('k'))
+  const swap = first.swap.bind(first)
+  vi.spyOn(first, 'swap').mockImplementation((...args) => {
+    if (inThisTurn++ === 0) setImmediate(() => (inThisTurn = 0))
+    most = Math.max(most, inThisTurn)
+    return swap(...args)
+  })
+  const keys = Array.from({ length: 100 }, (_, key) => key)
+  expect(await Promise.all(keys.map((key) => withIdempotency({ store, operation: 'pay', key }, () => key)))).toEqual(keys)
+  expect(most).toBeLessThan(25)
+  for (const file of files) file.close()
+})
+
 test('L5 a lock whose lease ends in that turn is not handed out', async () => {
   const runtime = new World().client()
   const store = sqliteStore({ path: join(folder, 'turn.db'), runtime })
@@ -83,6 +104,25 @@ test('I33 a file that another’s transaction has locked is no outage: a duplica
   expect(await world.run(again)).toBe('charged')
   const another = withIdempotency({ ...options, key: 'p2', onStoreUnavailable: 'run-unprotected' }, () => 'charged')
   await expect(world.run(another)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  other.close()
+  database.close()
+})
+
+test.each([10, 300])('I33 nor for those of %i calls that wait in line behind it', async (count) => {
+  const world = new World()
+  const path = join(folder, `locked ${count}.db`)
+  const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
+  const store = rowStore(new FileRows(database), { runtime: world.client() })
+  const options = { store, operation: 'charge', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
+  await world.run(store.read(lockKey('k')))
+  vi.spyOn(database, 'exec').mockImplementation((sql) =>
+    DatabaseSync.prototype.exec.call(database, sql.replace(/(busy_timeout = )\d+/, '$10')),
+  )
+  database.exec('PRAGMA busy_timeout = 0')
+  other.exec('BEGIN IMMEDIATE')
+  const charge = vi.fn()
+  await world.run(Promise.allSettled(Array.from({ length: count }, (_, key) => withIdempotency({ ...options, key }, charge))))
+  expect(charge).toHaveBeenCalledTimes(0)
   other.close()
   database.close()
 })

@@ -208,7 +208,11 @@ export class RowsCall {
   /** Waits before another try. @throws AlonceError `STORE_UNAVAILABLE` if the time does not last until then, or this was the last */
   async retryAfter(ms: number, cause?: unknown, isLast = false): Promise<void> {
     this.#cause = cause ?? this.#cause
-    if (isAlonceError(cause)) this.#contendedKey ??= cause.key
+    if (isAlonceError(cause) && cause.key !== undefined) {
+      this.#contendedKey ??= cause.key
+      // Those who wait in line behind this call may never get to hear it themselves.
+      this.#connection.activity.note()
+    }
     this.#call.readClock()
     if (this.#heldBack) {
       this.#hasTurn = await this.#waitForRoom(this.#heldBack)
