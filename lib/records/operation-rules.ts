@@ -228,7 +228,8 @@ const nobodys = ({ seed, latest }: Moment): OnceRecord => ({
 function forget(record: OnceRecord | undefined, command: OnceForget, moment: Moment): Transitioned<OnceRecord> {
   const isOvertaken = command.unlessCompleted && record?.status === 'completed'
   if (!record || record.status === undefined || record.fence !== command.fence || isOvertaken) {
-    return same(record, { outcome: record && isOwnStep(record, command, moment) ? 'forgotten' : 'unchanged' })
+    const isOwn = record?.epoch === command.fence && isOwnStep(record, command, moment)
+    return same(record, { outcome: isOwn ? 'forgotten' : 'unchanged' })
   }
   const intervention = interventionOf(command, moment, 'forgotten')
   const tombstone = { owner: record.owner ?? '', atMs: moment.earliest, reason: intervention.reason }
@@ -246,7 +247,8 @@ function forget(record: OnceRecord | undefined, command: OnceForget, moment: Mom
 
 function unhold(record: OnceRecord | undefined, command: OnceUnhold, moment: Moment): Transitioned<OnceRecord> {
   if (!record?.hold || !isDead(record, command, moment)) {
-    return same(record, { outcome: record && isOwnStep(record, command, moment) ? 'unheld' : 'unchanged' })
+    const isOwn = record && !isClosed(record, command) && isOwnStep(record, command, moment)
+    return same(record, { outcome: isOwn ? 'unheld' : 'unchanged' })
   }
   const intervention = interventionOf(command, moment, 'unheld')
   const tombstone = { owner: record.owner ?? '', atMs: moment.earliest, reason: intervention.reason }
@@ -281,6 +283,10 @@ function settle(record: OnceRecord | undefined, command: OnceSettle, moment: Mom
 /** Whether the named attempt has ended without an outcome. An operator's decision about a live one would be a guess. */
 const isDead = (record: OnceRecord, { fence }: OnceUnhold | OnceSettle, { earliest }: Moment): boolean =>
   record.status === 'in-progress' && record.fence === fence && earliest > (record.expiresAtMs ?? 0)
+
+/** Whether the named attempt was forgotten or settled, perhaps by a colleague with the same login and ticket. */
+const isClosed = (record: OnceRecord, { fence }: OnceUnhold): boolean =>
+  record.epoch === fence || (record.status === 'completed' && record.fence === fence)
 
 /** Whether an attempt has given the record back, and no operator: the next call would go on with its steps. */
 export const hasFailed = ({ status, attempt, tombstone }: OnceRecord): boolean =>

@@ -26,7 +26,7 @@ export const settled = (record: OnceRecord): OnceRecord =>
     retainUntilMs: mark(record.retainUntilMs),
     crashed: record.crashed && { fence: (FENCE - 1) as Fence, attempt: 1, expiresAtMs: PAST },
     purgeAtMs: record.purgeAtMs && (record.purgeAtMs < NOW + RETAIN_MS ? NOW + DAY_MS : NOW + RETAIN_MS),
-    epoch: 0,
+    epoch: record.epoch && FENCE - 1,
     withdrawn: record.withdrawn?.map(({ owner }) => ({ owner, atMs: NOW }) satisfies Complete<Withdrawal>),
     intervention: record.intervention && endedBefore(record.intervention),
     tombstone: record.tombstone && { ...record.tombstone, atMs: TOMBSTONE },
@@ -49,6 +49,7 @@ export function shapeOf(record: OnceRecord): string {
     checkpoints[PAID] && 'p',
     token && 'k',
     record.intervention && 'i',
+    record.epoch && 'e',
   ]
   return `${status?.[0]} ${fingerprint} ${flags.map((flag) => flag ?? '-').join('')} ${purgeAtMs && purgeAtMs - NOW}`
 }

@@ -156,6 +156,28 @@ export const leaseCases: readonly Case[] = [
     },
   },
   {
+    title: 'O14 a command that is sent again does not take another one with the same words for its own',
+    needs: ['time'],
+    run: async (t) => {
+      const result = resultOf('operator')
+      for (const kind of ['once.unhold', 'once.forget', 'once.settle']) {
+        const { fence } = await t.started(kind, { hold: true })
+        await t.advance(t.leaseMs + LONG_MS)
+        const words = { key: t.once, owner: 'operator', fence, reason: 'ticket 1', by: 'root' }
+        const commands = [
+          { ...words, type: 'once.unhold' },
+          { ...words, type: 'once.forget', unlessCompleted: true },
+          { ...words, type: 'once.settle', result, retainMs: RETAIN_MS, unlessCompleted: true },
+        ] as const
+        for (const command of commands) if (command.type === kind) await t.send(command)
+        await t.refused(
+          t.once,
+          commands.filter(({ type }) => type !== kind).map((other) => [other, 'unchanged', AGAIN]),
+        )
+      }
+    },
+  },
+  {
     title:
       'O14 an operator settles a dead attempt with its result, however large, and can correct it; the attempt completes nothing any more',
     needs: ['time'],
