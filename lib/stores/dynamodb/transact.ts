@@ -241,5 +241,8 @@ export function ofTransaction(error: unknown): unknown {
     return configInvalid('items', `are no transaction that DynamoDB takes. It says: ${cause.message}`)
   }
   if (code !== 'STORE_NOT_FOUND' && code !== 'STORE_DENIED') return error
-  return new AlonceError(code, `${error.message} In a transaction this may be about a table of your items, too.`, { cause })
+  const guards = code === 'STORE_DENIED' ? ' A guard also needs ConditionCheckItem.' : ''
+  return new AlonceError(code, `${error.message} In a transaction this may be about a table of your items, too.${guards}`, {
+    cause,
+  })
 }

@@ -839,7 +839,7 @@ test('I40 a disabled key of KMS is a refusal that may pass, not a table that doe
   const thrown = { name: 'ValidationException', message: 'KMS key disabled error: …' }
   expect(judge(thrown, 'shop')).toMatchObject({ error: { code: 'STORE_DENIED' } })
   const { error } = Object(judge(Object.assign(new Error(), thrown), 'shop'))
-  expect(ofTransaction(error)).toMatchObject({ code: 'STORE_DENIED' })
+  expect(ofTransaction(error)).toMatchObject({ code: 'STORE_DENIED', message: expect.stringContaining('ConditionCheckItem') })
 })
 
 test.each(['EHOSTUNREACH', 'ENETUNREACH', 'ECONNREFUSED'])('V6 %s on an open connection leaves the request in doubt', (code) => {
