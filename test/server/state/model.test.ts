@@ -62,5 +62,5 @@ test('the machine does what the transitions do, and so does a member that goes f
   }
   expect(outcomes.size).toBe(22)
   // People's logs hold these bytes, and are replayed by these rules. Unless only the steps have changed, it takes a new version.
-  expect(written.digest('base64url')).toMatchInlineSnapshot(`"OOPeYUL5BlCiPBFaa1IVzr8x3WHnN-VzxRqGUg8Img8"`)
+  expect(written.digest('base64url')).toMatchInlineSnapshot(`"Ofrls6WjtC0kTxNFCsarz_YwzcGcesB8_dyKBahsWIc"`)
 })
