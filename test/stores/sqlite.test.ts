@@ -108,20 +108,21 @@ test('I33 a file that another’s transaction has locked is no outage: a duplica
   database.close()
 })
 
-test.each([10, 300])('I33 nor for those of %i calls that wait in line behind it', async (count) => {
+test('I33 nor for the calls that wait in line behind it, though a replay among them fails', async () => {
   const world = new World()
-  const path = join(folder, `locked ${count}.db`)
+  const path = join(folder, 'line.db')
   const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
   const store = rowStore(new FileRows(database), { runtime: world.client() })
   const options = { store, operation: 'charge', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
-  await world.run(store.read(lockKey('k')))
+  await world.run(withIdempotency({ ...options, key: 299 }, () => 'charged'))
   vi.spyOn(database, 'exec').mockImplementation((sql) =>
     DatabaseSync.prototype.exec.call(database, sql.replace(/(busy_timeout = )\d+/, '$10')),
   )
   database.exec('PRAGMA busy_timeout = 0')
   other.exec('BEGIN IMMEDIATE')
   const charge = vi.fn()
-  await world.run(Promise.allSettled(Array.from({ length: count }, (_, key) => withIdempotency({ ...options, key }, charge))))
+  const calls = Array.from({ length: 300 }, (_, key) => withIdempotency({ ...options, key }, charge))
+  expect((await world.run(Promise.allSettled(calls))).at(-1)).toMatchObject({ reason: { code: 'STORE_UNAVAILABLE' } })
   expect(charge).toHaveBeenCalledTimes(0)
   other.close()
   database.close()
