@@ -150,6 +150,7 @@ test('a wrong request is told what is wrong, and makes no record', async () => {
     ['locks//acquire', { owner }, 400, 'empty'],
     ['locks/%ff/acquire', { owner }, 400, 'percent'],
     [`locks/${'a'.repeat(1025)}/acquire`, { owner }, 400, '1024 bytes'],
+    ['operations/o/k/begin', { owner, downstream: '[object Object]' }, 400, 'object'],
     ['operations/o/k/begin?tenant=a', { owner }, 400, 'unknown parameter'],
     ['operations/o/k/begin', { owner: 'undefined' }, 400, 'missing value'],
     ['operations/o/00000000-0000-0000-0000-000000000000/begin', {}, 400, 'missing value'],

@@ -1,5 +1,6 @@
 import { downstreamKeyOf, fingerprintOf, isAccident, isNoId, onceKey } from '../../idempotency/key.ts'
 import { type Codec, jsonCodec, recall, storedValue } from '../../idempotency/result-encoding.ts'
+import { canonicalKey } from '../../records/key.ts'
 import type { AlonceRecord, OnceRecord, RecordKey, StoredResult } from '../../records/record.ts'
 import { bufferOf } from '../../stores/raft/codec-bytes.ts'
 import { MAX_RESULT_BYTES } from '../../stores/raft/protocol.ts'
@@ -24,6 +25,8 @@ const begin: Action = {
   statuses: ['started', 'completed', 'in-progress', 'stuck', 'stale', 'mismatch'],
   async run({ key, owner, leaseMs, fingerprint: payload, retainFailedMs: retainMs, downstream, hold, label }, execute, reserve) {
     const fingerprint = payload === undefined ? undefined : fingerprintOf(payload)
+    // Now: the name may be refused, and the caller is then told that nothing was changed.
+    canonicalKey(['downstream', downstream])
     const reply = await execute({ type: 'once.begin', key, owner, leaseMs, retainMs, fingerprint, hold, label })
     if (reply.outcome === 'completed') return completed(reply.result, reserve)
     if (reply.outcome === 'in-progress') return running(reply, reply.nowMs)
