@@ -88,6 +88,11 @@ describe.each(Object.entries(FRAMEWORKS))('the guide’s route on %s', (framewor
     expect([(await post('null', { ...key, ...json }))[0], charged]).toEqual([400, []])
   })
 
+  test('takes no empty body for an order', async () => {
+    const { charged, post } = await shop()
+    expect([(await post('', { ...key, ...json }))[0], charged]).toEqual([400, []])
+  })
+
   test.each([null, '{"cents":5}'])('does not bind the key to the body %s, which no parser has read', async (body) => {
     const { charged, post } = await shop()
     expect((await post(body, key))[0]).toBe(400)
