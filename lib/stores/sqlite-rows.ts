@@ -2,9 +2,10 @@ import { closeSync, fsyncSync, openSync } from 'node:fs'
 import { readable } from '../check.ts'
 import { AlonceError, type ErrorCode } from '../errors.ts'
 import { exactly } from '../records/time.ts'
-import { type Clock, systemClock } from '../runtime.ts'
+import { type Clock, systemClock, systemDefer } from '../runtime.ts'
 import {
   type GuardKey,
+  LARGE_BODY,
   type ListedRows,
   type ListRows,
   type NextRow,
@@ -53,6 +54,14 @@ interface Columns {
   readonly purgeAtMs: number | null
 }
 
+interface Write {
+  readonly key: string
+  readonly version: number | undefined
+  readonly next: NextRow
+  resolve(answer: Swapped): void
+  reject(error: AlonceError): void
+}
+
 /** The connection must be its own: on a shared one, our transactions and the caller's would join, and take each other's writes back. */
 export class FileRows implements Rows {
   readonly name = 'sqlite'
@@ -61,6 +70,8 @@ export class FileRows implements Rows {
   readonly #clock: Clock
   /** The records of begun work that have found no room. One miss claims none: as a rule, the checkpoint after it makes enough. */
   readonly #cramped = new Map<string, { readonly triedAtMs: number; readonly isRepeated: boolean }>()
+  readonly #waiting: Write[] = []
+  #hasWrittenInTurn = false
   #statements: Statements | undefined
   #isClosed = false
   #isLogRewritten = false
@@ -79,25 +90,73 @@ export class FileRows implements Rows {
     return false
   }
 
-  load(key: string, guard?: GuardKey): Promise<Seen> {
-    return this.#transaction('BEGIN', ({ get }) => this.#look(get, key, guard)).catch(ifInUse(key))
+  async load(key: string, guard?: GuardKey): Promise<Seen> {
+    try {
+      return this.#transaction('BEGIN', ({ get }) => this.#look(get, key, guard))
+    } catch (error) {
+      throw ofRow(key, error as AlonceError)
+    }
   }
 
+  /**
+   * Group commit: the first write of a turn of the event loop goes at once, and the others together in the next. One by one, each would
+   * wait for the disk and for other processes, and a burst would stop this process for longer than a lease.
+   */
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
-    const isRepeated = next.isBegun === true && this.#cramped.delete(key)
-    const write = ({ get, put }: Statements): Swapped => {
-      const seen = this.#look(get, key, next.guard)
-      const isAllowed = seen.guardBody === next.guard?.body && seen.now.latest <= next.untilMs
-      if (!isAllowed || seen.row?.version !== version) return { ...seen, applied: false }
-      if (!next.isBegun && this.#isRoomClaimed()) throw ROOM_CLAIMED
-      put.run(key, next.version, next.body, next.purgeAtMs ?? null)
-      return { ...seen, row: next, applied: true }
+    const { promise, resolve, reject } = Promise.withResolvers<Swapped>()
+    this.#waiting.push({ key, version, next, resolve, reject })
+    if (!this.#hasWrittenInTurn) this.#writeInTurns()
+    return promise
+  }
+
+  #writeInTurns(): void {
+    this.#hasWrittenInTurn = this.#waiting.length > 0
+    if (!this.#hasWrittenInTurn) return
+    systemDefer(() => this.#writeInTurns())
+    this.#writeWaiting()
+  }
+
+  /** What may find no room goes alone: the others would fail with it. */
+  #writeWaiting(): void {
+    const { alone = [], together = [] } = Object.groupBy(this.#waiting.splice(0), ({ key, next }) =>
+      next.body.length > LARGE_BODY || this.#cramped.has(key) ? 'alone' : 'together',
+    )
+    for (const write of alone) this.#commit([write])
+    if (together.length > 0) this.#commit(together)
+  }
+
+  /** Nobody gets an answer before the commit: a refusal may show a row that an earlier one of these has written. */
+  #commit(writes: readonly Write[]): void {
+    try {
+      const answers = this.#transaction('BEGIN IMMEDIATE', (statements) => writes.map((write) => this.#put(statements, write)))
+      for (const [at, { key, next, resolve }] of writes.entries()) {
+        if (next.isBegun) this.#cramped.delete(key)
+        resolve(answers[at] as Swapped)
+      }
+    } catch (thrown) {
+      const error = thrown as AlonceError
+      const mayBeOfOne = writes.length > 1 && !error.maybeApplied && !isBusy(error.cause)
+      for (const write of writes) {
+        if (mayBeOfOne) this.#commit([write])
+        else this.#fail(write, error)
+      }
     }
-    return this.#transaction('BEGIN IMMEDIATE', write).catch((error) => {
-      if (next.isBegun && NO_ROOM.includes(codeOf(error.cause)))
-        this.#cramped.set(key, { triedAtMs: this.#clock.monotonic(), isRepeated })
-      return ifInUse(key)(error)
-    })
+  }
+
+  #put({ get, put }: Statements, { key, version, next }: Write): Swapped {
+    const seen = this.#look(get, key, next.guard)
+    const isAllowed = seen.guardBody === next.guard?.body && seen.now.latest <= next.untilMs
+    if (!isAllowed || seen.row?.version !== version) return { ...seen, applied: false }
+    if (!next.isBegun && this.#isRoomClaimed()) throw ROOM_CLAIMED
+    put.run(key, next.version, next.body, next.purgeAtMs ?? null)
+    return { ...seen, row: next, applied: true }
+  }
+
+  #fail({ key, next, reject }: Write, error: AlonceError): void {
+    const isRepeated = next.isBegun === true && this.#cramped.delete(key)
+    if (next.isBegun && NO_ROOM.includes(codeOf(error.cause)))
+      this.#cramped.set(key, { triedAtMs: this.#clock.monotonic(), isRepeated })
+    reject(ofRow(key, error))
   }
 
   /** On a nearly full disk, new work would take each bit of room that a checkpoint frees, and results would never get in. */
@@ -109,12 +168,12 @@ export class FileRows implements Rows {
     return false
   }
 
-  purge(most: number): Promise<number> {
+  async purge(most: number): Promise<number> {
     return this.#transaction('BEGIN IMMEDIATE', ({ purge }) => Number(purge.run(this.#clock.wall(), most).changes))
   }
 
   /** By key: that order lasts. */
-  list({ prefix, from = '', most }: ListRows): Promise<ListedRows> {
+  async list({ prefix, from = '', most }: ListRows): Promise<ListedRows> {
     return this.#transaction('BEGIN', ({ list }) => {
       const found = list.all(from, prefix, prefix, most) as (Columns & { readonly key: string })[]
       const rows = found.map((row) => ({ key: row.key, ...rowOf(row) }))
@@ -124,6 +183,7 @@ export class FileRows implements Rows {
   }
 
   close(): void {
+    this.#writeWaiting()
     if (!this.#isClosed) this.#database.close()
     this.#isClosed = true
   }
@@ -196,7 +256,7 @@ export class FileRows implements Rows {
     return before !== undefined && before !== this.#dataVersion
   }
 
-  async #transaction<A>(begin: string, work: (statements: Statements) => A): Promise<A> {
+  #transaction<A>(begin: string, work: (statements: Statements) => A): A {
     let isCommitting = false
     const waits = this.#vainWaits < MAX_VAIN_WAITS
     try {
@@ -291,11 +351,8 @@ const ROOM_CLAIMED = new Error('The disk is nearly full, and work that has begun
 const codeOf = (cause: unknown): number => ((cause as { readonly errcode?: number })?.errcode ?? 0) & 0xff
 const isBusy = (cause: unknown): boolean => codeOf(cause) === SQLITE_BUSY
 
-const ifInUse =
-  (key: string) =>
-  (error: AlonceError): never => {
-    throw isBusy(error.cause) || error.cause === ROOM_CLAIMED ? refusedRow(key, error) : error
-  }
+const ofRow = (key: string, error: AlonceError): AlonceError =>
+  isBusy(error.cause) || error.cause === ROOM_CLAIMED ? refusedRow(key, error) : error
 
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 

@@ -5,14 +5,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { afterAll, describe, expect, test, vi } from 'vitest'
-import { AlonceError, acquireLock, withIdempotency } from '../../lib/index.ts'
+import { AlonceError, acquireLock, type Store, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
 import type { LockRecord, RecordKey } from '../../lib/records/record.ts'
-import { quorumStore } from '../../lib/stores/quorum/store.ts'
+import { quorumRows, quorumStore } from '../../lib/stores/quorum/store.ts'
 import { rowStore } from '../../lib/stores/rows/row-store.ts'
 import { type SqliteRows, type SqliteStoreOptions, sqliteRows, sqliteStore } from '../../lib/stores/sqlite.ts'
 import { FileRows } from '../../lib/stores/sqlite-rows.ts'
-import { EVER } from '../support/memory-rows.ts'
+import { EVER, MemoryRows } from '../support/memory-rows.ts'
 import { World } from '../support/world.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'alonce-sqlite-'))
@@ -50,25 +50,62 @@ test.each(['a file', 'a quorum of files'])(
   },
 )
 
-test.each([1, 3])('V1 a burst on %i file(s) comes a few writes in a turn: each may wait for other processes', async (count) => {
-  let [inThisTurn, most] = [0, 0]
-  const files = Array.from(
-    { length: count },
-    (_, index) => new FileRows(new DatabaseSync(join(folder, `burst ${count} ${index}`))),
-  )
-  const [first] = files as [FileRows]
-  const store = count === 1 ? rowStore(first) : quorumStore(files)
-  await store.read(lockKey('k'))
-  const swap = first.swap.bind(first)
-  vi.spyOn(first, 'swap').mockImplementation((...args) => {
-    if (inThisTurn++ === 0) setImmediate(() => (inThisTurn = 0))
-    most = Math.max(most, inThisTurn)
-    return swap(...args)
+test.each<[string, (file: FileRows) => Store]>([
+  ['a file', rowStore],
+  ['a quorum with one file', (file) => quorumStore([file, new MemoryRows(Date.now), new MemoryRows(Date.now)])],
+])('V1 a burst of calls and of renewals on %s takes few transactions: each stops the process', async (name, storeOf) => {
+  using database = new DatabaseSync(join(folder, `burst on ${name}.db`))
+  const exec = vi.spyOn(database, 'exec')
+  const file = new FileRows(database)
+  const store = storeOf(file)
+  const locks = await Promise.all(Array.from({ length: 300 }, (_, key) => acquireLock({ store, key })))
+  await Promise.all(locks.map((lock) => lock.renew()))
+  await Promise.all(locks.map((lock) => lock.release()))
+  expect(exec.mock.calls.filter(([sql]) => sql === 'BEGIN IMMEDIATE').length).toBeLessThan(100)
+  file.close()
+})
+
+describe('writes that go together', () => {
+  /** The first goes at once. */
+  function burst(database: DatabaseSync, ...keys: string[]) {
+    const rows = new FileRows(database)
+    const writes = ['first', ...keys].map((key) => rows.swap(key, undefined, { ...row(1), untilMs: EVER }))
+    const outcomes = Promise.all(
+      writes.slice(1).map((write) =>
+        write.then(
+          ({ applied }) => applied,
+          (error) => error,
+        ),
+      ),
+    )
+    return { rows, outcomes }
+  }
+
+  test('V1 of two for one row, one is applied', async () => {
+    using database = new DatabaseSync(':memory:')
+    expect(await burst(database, 'a', 'a', 'b').outcomes).toEqual([true, false, true])
   })
-  const keys = Array.from({ length: 100 }, (_, key) => key)
-  expect(await Promise.all(keys.map((key) => withIdempotency({ store, operation: 'pay', key }, () => key)))).toEqual(keys)
-  expect(most).toBeLessThan(25)
-  for (const file of files) file.close()
+
+  test('one that the file refuses does not fail the others', async () => {
+    using database = new DatabaseSync(':memory:')
+    const { outcomes } = burst(database, 'a', 'bad', 'b')
+    database.exec(`CREATE TRIGGER refuse AFTER INSERT ON alonce WHEN new.key = 'bad' BEGIN SELECT RAISE(FAIL, 'no'); END`)
+    expect(await outcomes).toEqual([true, expect.objectContaining({ maybeApplied: false }), true])
+  })
+
+  test('V6 if their commit fails, all are in doubt, and none is refused by a row that may not be there', async () => {
+    using database = new DatabaseSync(':memory:')
+    const { outcomes } = burst(database, 'a', 'a')
+    const exec = database.exec.bind(database)
+    vi.spyOn(database, 'exec').mockImplementation((sql) => (sql === 'COMMIT' ? expect.unreachable('no fsync') : exec(sql)))
+    expect(await outcomes).toMatchObject([{ maybeApplied: true }, { maybeApplied: true }])
+  })
+
+  test('are written before the file is closed', async () => {
+    const { rows, outcomes } = burst(new DatabaseSync(':memory:'), 'a', 'b')
+    rows.close()
+    expect(await outcomes).toEqual([true, true])
+  })
 })
 
 test('L5 a lock whose lease ends in that turn is not handed out', async () => {
@@ -108,24 +145,43 @@ test('I33 a file that another’s transaction has locked is no outage: a duplica
   database.close()
 })
 
-test('I33 nor for the calls that wait in line behind it, though a replay among them fails', async () => {
+test('I33 nor for the calls that wait in line behind it', async () => {
   const world = new World()
   const path = join(folder, 'line.db')
   const [database, other] = [new DatabaseSync(path), new DatabaseSync(path)]
   const store = rowStore(new FileRows(database), { runtime: world.client() })
   const options = { store, operation: 'charge', onStoreUnavailable: 'run-unprotected', onEvent: () => undefined } as const
-  await world.run(withIdempotency({ ...options, key: 299 }, () => 'charged'))
+  await world.run(store.read(lockKey('k')))
   vi.spyOn(database, 'exec').mockImplementation((sql) =>
     DatabaseSync.prototype.exec.call(database, sql.replace(/(busy_timeout = )\d+/, '$10')),
   )
   database.exec('PRAGMA busy_timeout = 0')
   other.exec('BEGIN IMMEDIATE')
   const charge = vi.fn()
-  const calls = Array.from({ length: 300 }, (_, key) => withIdempotency({ ...options, key }, charge))
+  const calls = Array.from({ length: 3000 }, (_, key) => withIdempotency({ ...options, key }, charge))
   expect((await world.run(Promise.allSettled(calls))).at(-1)).toMatchObject({ reason: { code: 'STORE_UNAVAILABLE' } })
   expect(charge).toHaveBeenCalledTimes(0)
   other.close()
   database.close()
+})
+
+test.each([
+  ['locked', 'k'],
+  ['away', undefined],
+])('I33 a quorum with one file locked and another %s names the key %s, which says that it is no outage', async (second, key) => {
+  const paths = [1, 2, 3].map((index) => join(folder, `${second} member ${index}.db`))
+  const databases = paths.map((path) => new DatabaseSync(path))
+  const files = databases.map((database) => new FileRows(database))
+  const rows = quorumRows(files)
+  await rows.load('k')
+  for (const database of databases) database.exec('PRAGMA busy_timeout = 0')
+  const others = paths.slice(0, 2).map((path) => new DatabaseSync(path))
+  for (const other of others) other.exec('BEGIN IMMEDIATE')
+  for (const file of second === 'away' ? files.slice(1) : [])
+    vi.spyOn(file, 'swap').mockRejectedValue(new AlonceError('STORE_UNAVAILABLE', 'away', { maybeApplied: false }))
+  const refused = rows.swap('k', undefined, { ...row(Date.now()), untilMs: EVER, purgeAtMs: Date.now() })
+  await expect(refused).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE', key })
+  for (const database of [...others, ...databases]) database.close()
 })
 
 test('I33 nor is a file that is locked against reading', async () => {

@@ -73,6 +73,9 @@ export function hear<A>(asked: readonly Promise<A>[], question: Question<A>, { c
 /** Whether the request was not applied, and never will be. */
 export const isRefusal = (error: unknown): boolean => isAlonceError(error) && error.maybeApplied === false
 
+/** The member is there, and others are at work on its row or file: that is no outage. */
+export const isBusy = (error: unknown): boolean => isAlonceError(error, 'STORE_UNAVAILABLE') && error.key !== undefined
+
 /** Somebody has to mend it: a table is missing, or a permission. */
 export const isFault = (error: unknown): error is AlonceError => isAlonceError(error) && error.code !== 'STORE_UNAVAILABLE'
 

@@ -1,8 +1,8 @@
 import { type ClockReading, type Interval, UNKNOWN_TIME } from '../../records/time.ts'
 import { backOffMs, type Runtime, sleep } from '../../runtime.ts'
-import { type Row, type Rows, type Seen, type Swapped, unanswered } from '../rows/rows.ts'
+import { type Row, type Rows, refusedRow, type Seen, type Swapped, unanswered } from '../rows/rows.ts'
 import { longest, readClock, type ServerClock } from '../server-clock.ts'
-import { type Heard, hear, isFault, isRefusal, passing } from './hear.ts'
+import { type Heard, hear, isBusy, isFault, isRefusal, passing } from './hear.ts'
 import { EMPTY, type Register, registerOf, rowOf } from './register.ts'
 
 /**
@@ -158,6 +158,7 @@ interface Hearing {
 /** Reads and changes one key. It does one thing at a time: two changes must not use the same ballot. */
 export class Proposer {
   readonly #quorum: Quorum
+  readonly #key: string
   readonly #acceptors: readonly Acceptor[]
   /** A majority has promised us this ballot, and we have not used it yet. 0: none. */
   #promised = 0
@@ -166,6 +167,7 @@ export class Proposer {
 
   constructor(quorum: Quorum, key: string) {
     this.#quorum = quorum
+    this.#key = key
     this.#acceptors = [...quorum.members.entries()].map((member) => new Acceptor(member, key, quorum.ages))
   }
 
@@ -270,7 +272,8 @@ export class Proposer {
     if (heard.answers.length < majority) {
       const fault = inDoubt ? undefined : heard.errors.find(isFault)
       if (fault) throw passing(fault)
-      throw unanswered(name, new AggregateError(heard.errors, 'No majority has answered'), inDoubt)
+      const error = unanswered(name, new AggregateError(heard.errors, 'No majority has answered'), inDoubt)
+      throw heard.answers.length + heard.errors.filter(isBusy).length < majority ? error : refusedRow(this.#key, error)
     }
     const { earliest, latest } = hull(heard.answers)
     clock.observe({ stampMs: earliest, spreadMs: latest - earliest, sent, received: readClock(runtime.clock) })

@@ -208,11 +208,7 @@ export class RowsCall {
   /** Waits before another try. @throws AlonceError `STORE_UNAVAILABLE` if the time does not last until then, or this was the last */
   async retryAfter(ms: number, cause?: unknown, isLast = false): Promise<void> {
     this.#cause = cause ?? this.#cause
-    if (isAlonceError(cause) && cause.key !== undefined) {
-      this.#contendedKey ??= cause.key
-      // Those who wait in line behind this call may never get to hear it themselves.
-      this.#connection.activity.note()
-    }
+    if (isAlonceError(cause)) this.#contendedKey ??= cause.key
     this.#call.readClock()
     if (this.#heldBack) {
       this.#hasTurn = await this.#waitForRoom(this.#heldBack)

@@ -18,19 +18,14 @@ export class Lanes {
   readonly activity: Activity
   readonly #byShard = new Map<string | undefined, Lane>()
   readonly #busy = new Set<Line>()
-  readonly #isSynchronous: boolean
 
-  constructor(runtime: Runtime, { isSynchronous = false }: Rows) {
-    this.#isSynchronous = isSynchronous
+  constructor(runtime: Runtime) {
     this.runtime = runtime
     this.activity = new Activity(runtime.clock)
   }
 
   to(shard: string | undefined): Lane {
-    const lane = this.#byShard.getOrInsertComputed(shard, () => ({
-      line: new Line(this.#busy, this.#isSynchronous),
-      backlog: new Backlog(),
-    }))
+    const lane = this.#byShard.getOrInsertComputed(shard, () => ({ line: new Line(this.#busy), backlog: new Backlog() }))
     if (this.#byShard.size > MAX_LANES) this.#byShard.delete(this.#byShard.keys().next().value)
     return lane
   }
@@ -42,7 +37,7 @@ const lanesByQueue = /* @__PURE__ */ new WeakMap<object, Lanes>()
 export function lanesOf(rows: Rows, runtime: Runtime): Lanes {
   const queue: object = Object(rows.queue)
   const known = lanesByQueue.get(queue)
-  const lanes = known?.runtime === runtime ? known : new Lanes(runtime, rows)
+  const lanes = known?.runtime === runtime ? known : new Lanes(runtime)
   lanesByQueue.set(queue, lanes)
   return lanes
 }

@@ -2,8 +2,6 @@ import type { RowsCall } from './call.ts'
 
 /** A pool of ten connections serves so many well within the time of one request. */
 const MAX_AT_ONCE = 100
-/** Such calls are served in one turn of the event loop, and each may wait for another process. No lease is renewed meanwhile. */
-const MAX_SYNCHRONOUS = 4
 
 /**
  * New work waits here while the database is busy. In the client's own line its time would run out, and what is sent again would make that
@@ -12,18 +10,16 @@ const MAX_SYNCHRONOUS = 4
 export class Line {
   readonly #waiting = new Set<() => void>()
   readonly #busy: Set<Line>
-  readonly #places: number
   #taken = 0
   #served = 0
 
   /** `busy`: the lines of one client that have places taken. Each gets an equal part of them. */
-  constructor(busy: Set<Line>, isSynchronous: boolean) {
+  constructor(busy: Set<Line>) {
     this.#busy = busy
-    this.#places = isSynchronous ? MAX_SYNCHRONOUS : MAX_AT_ONCE
   }
 
   get #hasRoom(): boolean {
-    return this.#taken < this.#places / this.#busy.size
+    return this.#taken < MAX_AT_ONCE / this.#busy.size
   }
 
   /**
