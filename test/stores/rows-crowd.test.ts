@@ -52,6 +52,22 @@ test('I55 1,200 calls at once: time in line for a connection is no outage, and n
   expect(charges).toBe(600)
 })
 
+test('I55 nor for a call whose invocation runs out in that line, while others are served', async () => {
+  const { world, options } = setUp(4)
+  let charges = 0
+  const charge = (key: number, more = {}) => withIdempotency({ ...options, key, ...more }, () => ++charges)
+  await world.run(charge(0))
+  const burst = Promise.all(Array.from({ length: 600 }, (_, index) => charge(1 + index)))
+  const endMs = world.now + 1000
+  const late = charge(0, {
+    onStoreUnavailable: 'run-unprotected',
+    context: { getRemainingTimeInMillis: () => endMs - world.now },
+  })
+  await expect(world.run(late)).rejects.toMatchObject({ code: 'STORE_UNAVAILABLE' })
+  await world.run(burst)
+  expect(charges).toBe(601)
+})
+
 test.each(['at once', 'after a write in doubt'])(
   'I55 1,500 calls that are denied %s: none takes that for an outage',
   { tags: 'slow' },

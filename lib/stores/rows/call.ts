@@ -108,7 +108,10 @@ export class RowsCall {
     const isExcused = !this.#wasExcused && this.#call.at.monotonic - dueMs > HELD_UP_MS
     this.#wasExcused ||= isExcused
     if (hasMoved() || isExcused) this.#call.extend(leftMs - this.#call.remainingMs)
-    if (this.#call.remainingMs <= 0) await this.retryAfter(0, new Error('All connections were busy'), true)
+    if (this.#call.remainingMs > 0) return
+    // The caller's own time may end in a line that moves: that is no outage.
+    if (hasMoved()) this.#contendedKey ??= this.#key
+    await this.retryAfter(0, new Error('All connections were busy'), true)
   }
 
   /** @throws why the caller does not want it any more */
