@@ -32,6 +32,10 @@ interface SqliteStatement {
 
 /** Waiting for another process stops this one, so it is short: the row store tries again. */
 const BUSY_MS = 250
+/** How long single writes may take in one turn of the event loop. */
+const SINGLE_WRITES_MS = 200
+/** A commit must fit into the log as a whole, and then into the file too. */
+const MAX_GROUP_CHARS = 1_000_000
 /** After so many in a row the other may stand still. More would keep this process from hearing the other members of a quorum. */
 const MAX_VAIN_WAITS = 12
 /** After a checkpoint that finds no room either: each stops the process. After any other, a rest would starve results. */
@@ -71,7 +75,8 @@ export class FileRows implements Rows {
   /** The records of begun work that have found no room. One miss claims none: as a rule, the checkpoint after it makes enough. */
   readonly #cramped = new Map<string, { readonly triedAtMs: number; readonly isRepeated: boolean }>()
   readonly #waiting: Write[] = []
-  #hasWrittenInTurn = false
+  /** On writes. `undefined`: there was none in this turn of the event loop. */
+  #spentInTurnMs: number | undefined
   #statements: Statements | undefined
   #isClosed = false
   #isLogRewritten = false
@@ -99,30 +104,36 @@ export class FileRows implements Rows {
   }
 
   /**
-   * Group commit: the first write of a turn of the event loop goes at once, and the others together in the next. One by one, each would
-   * wait for the disk and for other processes, and a burst would stop this process for longer than a lease.
+   * Writes at once while it can: code that blocks, or a kill, may come before the next turn of the event loop. But each commit waits for the
+   * disk and for other processes, and a burst would stop this one for longer than a lease. So the rest goes in the next turn, together.
    */
   swap(key: string, version: number | undefined, next: NextRow): Promise<Swapped> {
     const { promise, resolve, reject } = Promise.withResolvers<Swapped>()
     this.#waiting.push({ key, version, next, resolve, reject })
-    if (!this.#hasWrittenInTurn) this.#writeInTurns()
+    if ((this.#spentInTurnMs ?? 0) < SINGLE_WRITES_MS) this.#writeInTurn()
     return promise
   }
 
-  #writeInTurns(): void {
-    this.#hasWrittenInTurn = this.#waiting.length > 0
-    if (!this.#hasWrittenInTurn) return
-    systemDefer(() => this.#writeInTurns())
+  #writeInTurn(): void {
+    if (this.#spentInTurnMs === undefined)
+      systemDefer(() => {
+        this.#spentInTurnMs = undefined
+        if (this.#waiting.length > 0) this.#writeInTurn()
+      })
+    const sinceMs = this.#clock.monotonic()
     this.#writeWaiting()
+    this.#spentInTurnMs = (this.#spentInTurnMs ?? 0) + this.#clock.monotonic() - sinceMs
   }
 
   /** What may find no room goes alone: the others would fail with it. */
   #writeWaiting(): void {
-    const { alone = [], together = [] } = Object.groupBy(this.#waiting.splice(0), ({ key, next }) =>
-      next.body.length > LARGE_BODY || this.#cramped.has(key) ? 'alone' : 'together',
-    )
-    for (const write of alone) this.#commit([write])
-    if (together.length > 0) this.#commit(together)
+    let chars = 0
+    const groups = Map.groupBy(this.#waiting.splice(0), (write) => {
+      if (write.next.body.length > LARGE_BODY || this.#cramped.has(write.key)) return write
+      chars += write.next.body.length
+      return Math.floor(chars / MAX_GROUP_CHARS)
+    })
+    for (const group of groups.values()) this.#commit(group)
   }
 
   /** Nobody gets an answer before the commit: a refusal may show a row that an earlier one of these has written. */

@@ -50,25 +50,51 @@ test.each(['a file', 'a quorum of files'])(
   },
 )
 
+/** A disk that takes so long for each commit. */
+function onSlowDisk(database: DatabaseSync, commitMs: number) {
+  const disk = { commits: 0 }
+  const exec = (sql: string): void => {
+    if (sql === 'COMMIT') disk.commits++
+    database.exec(sql)
+  }
+  const file = { exec, prepare: (sql: string) => database.prepare(sql) as never, close: () => undefined }
+  return { disk, rows: new FileRows(file, { wall: Date.now, monotonic: () => disk.commits * commitMs }) }
+}
+
+test('V1 on a quick disk no write waits for the next turn: code that blocks, or a kill, may come first', () => {
+  using database = new DatabaseSync(':memory:')
+  const { rows } = onSlowDisk(database, 2)
+  for (let key = 0; key < 40; key++) void rows.swap(`${key}`, undefined, { ...row(1), untilMs: EVER })
+  expect(database.prepare('SELECT * FROM alonce').all()).toHaveLength(40)
+})
+
+test('V1 a burst of results does not grow the log beyond its usual size: it would keep the room that the file needs', async () => {
+  const path = join(folder, 'results.db')
+  using database = new DatabaseSync(path)
+  const { rows } = onSlowDisk(database, 1000)
+  const result = { ...row(1), body: 'x'.repeat(40_000), untilMs: EVER }
+  await Promise.all(Array.from({ length: 400 }, (_, key) => rows.swap(`${key}`, undefined, result)))
+  expect(statSync(`${path}-wal`).size).toBeLessThan(6_000_000)
+})
+
 test.each<[string, (file: FileRows) => Store]>([
   ['a file', rowStore],
   ['a quorum with one file', (file) => quorumStore([file, new MemoryRows(Date.now), new MemoryRows(Date.now)])],
 ])('V1 a burst of calls and of renewals on %s takes few transactions: each stops the process', async (name, storeOf) => {
   using database = new DatabaseSync(join(folder, `burst on ${name}.db`))
-  const exec = vi.spyOn(database, 'exec')
-  const file = new FileRows(database)
-  const store = storeOf(file)
+  const { disk, rows } = onSlowDisk(database, 100)
+  const store = storeOf(rows)
   const locks = await Promise.all(Array.from({ length: 300 }, (_, key) => acquireLock({ store, key })))
   await Promise.all(locks.map((lock) => lock.renew()))
   await Promise.all(locks.map((lock) => lock.release()))
-  expect(exec.mock.calls.filter(([sql]) => sql === 'BEGIN IMMEDIATE').length).toBeLessThan(100)
-  file.close()
+  expect(disk.commits).toBeLessThan((3 * locks.length) / 2)
+  rows.close()
 })
 
 describe('writes that go together', () => {
   /** The first goes at once. */
   function burst(database: DatabaseSync, ...keys: string[]) {
-    const rows = new FileRows(database)
+    const { rows } = onSlowDisk(database, 1000)
     const writes = ['first', ...keys].map((key) => rows.swap(key, undefined, { ...row(1), untilMs: EVER }))
     const outcomes = Promise.all(
       writes.slice(1).map((write) =>
@@ -102,8 +128,10 @@ describe('writes that go together', () => {
   })
 
   test('are written before the file is closed', async () => {
-    const { rows, outcomes } = burst(new DatabaseSync(':memory:'), 'a', 'b')
+    const database = new DatabaseSync(':memory:')
+    const { rows, outcomes } = burst(database, 'a', 'b')
     rows.close()
+    database.close()
     expect(await outcomes).toEqual([true, true])
   })
 })
