@@ -129,7 +129,7 @@ export class FileRows implements Rows {
   #writeWaiting(): void {
     let chars = 0
     const groups = Map.groupBy(this.#waiting.splice(0), (write) => {
-      if (write.next.body.length > LARGE_BODY || this.#cramped.has(write.key)) return write
+      if (write.next.body.length > LARGE_BODY || this.#cramped.get(write.key)?.isRepeated) return write
       chars += write.next.body.length
       return Math.floor(chars / MAX_GROUP_CHARS)
     })

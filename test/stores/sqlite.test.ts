@@ -4,6 +4,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { AlonceError, acquireLock, type Store, withIdempotency } from '../../lib/index.ts'
 import { lockKey } from '../../lib/records/key.ts'
@@ -125,6 +126,25 @@ describe('writes that go together', () => {
     const exec = database.exec.bind(database)
     vi.spyOn(database, 'exec').mockImplementation((sql) => (sql === 'COMMIT' ? expect.unreachable('no fsync') : exec(sql)))
     expect(await outcomes).toMatchObject([{ maybeApplied: true }, { maybeApplied: true }])
+  })
+
+  test('go together again after one failure of the disk, and alone after two', async () => {
+    using database = new DatabaseSync(':memory:')
+    const { disk, rows } = onSlowDisk(database, 1000)
+    await rows.load('k')
+    const exec = database.exec.bind(database)
+    vi.spyOn(database, 'exec').mockImplementation((sql) => {
+      if (sql === 'COMMIT') throw Object.assign(new Error('disk I/O error'), { errcode: 10 })
+      exec(sql)
+    })
+    async function commitsOfTen(): Promise<number> {
+      await nextTurn()
+      disk.commits = 0
+      const result = { ...row(1), untilMs: EVER, isBegun: true }
+      await Promise.allSettled(Array.from({ length: 10 }, (_, key) => rows.swap(`${key}`, undefined, result)))
+      return disk.commits
+    }
+    expect([await commitsOfTen(), await commitsOfTen(), await commitsOfTen()]).toEqual([2, 2, 10])
   })
 
   test('are written before the file is closed', async () => {
