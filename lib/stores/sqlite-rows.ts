@@ -36,6 +36,8 @@ const BUSY_MS = 250
 const SINGLE_WRITES_MS = 200
 /** A commit must fit into the log as a whole, and then into the file too. */
 const MAX_GROUP_CHARS = 1_000_000
+/** The smallest write may change a page of the table, and one of each index. */
+const PAGES_CHARS = 3 * 4096
 /** After so many in a row the other may stand still. More would keep this process from hearing the other members of a quorum. */
 const MAX_VAIN_WAITS = 12
 /** After a checkpoint that finds no room either: each stops the process. After any other, a rest would starve results. */
@@ -130,7 +132,7 @@ export class FileRows implements Rows {
     let chars = 0
     const groups = Map.groupBy(this.#waiting.splice(0), (write) => {
       if (write.next.body.length > LARGE_BODY || this.#cramped.get(write.key)?.isRepeated) return write
-      chars += write.next.body.length
+      chars += write.next.body.length + PAGES_CHARS
       return Math.floor(chars / MAX_GROUP_CHARS)
     })
     for (const group of groups.values()) this.#commit(group)

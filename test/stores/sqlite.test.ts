@@ -78,6 +78,17 @@ test('V1 a burst of results does not grow the log beyond its usual size: it woul
   expect(statSync(`${path}-wal`).size).toBeLessThan(6_000_000)
 })
 
+test('V1 nor does a burst of small writes, each to another page of a large file', async () => {
+  const path = join(folder, 'pages.db')
+  using database = new DatabaseSync(path)
+  const { rows } = onSlowDisk(database, 1000)
+  await rows.load('k')
+  database.exec(`WITH RECURSIVE keys (key) AS (SELECT 0 UNION ALL SELECT key + 1 FROM keys LIMIT 8000)
+    INSERT INTO alonce SELECT key, 1, hex(zeroblob(450)), NULL FROM keys`)
+  await Promise.all(Array.from({ length: 2000 }, (_, at) => rows.swap(`${4 * at}`, 1, { ...row(2), untilMs: EVER })))
+  expect(statSync(`${path}-wal`).size).toBeLessThan(6_000_000)
+})
+
 test.each<[string, (file: FileRows) => Store]>([
   ['a file', rowStore],
   ['a quorum with one file', (file) => quorumStore([file, new MemoryRows(Date.now), new MemoryRows(Date.now)])],
